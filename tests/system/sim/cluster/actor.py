@@ -14,9 +14,11 @@ from functools import cached_property
 from random import Random
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from blixard.aiokit.wakeup import resolve_future
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
+from blixard.state.activities.vm_activities import activities
 from blixard.state.cluster import ClusterState
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
@@ -104,10 +106,10 @@ class Actor:
         return min(listed, key=lambda one: zlib.crc32(f"{name(one)}{salt}".encode()) * salt % 1)
 
     def vm(self, is_suitable: Callable[[VmRecord], object] = bool) -> VmRecord:
-        """Choose a VM other than the temporary VM of a drill. VMs in rare states are favored."""
+        """Choose a VM other than the temporary VM of a drill. Busy VMs are favored."""
         vms = [vm for vm in self.state.vms.values() if not vm.drill and is_suitable(vm)]
-        rare = [vm for vm in vms if vm.live_copy or vm.restoring or vm.recovering or vm.clone_of]
-        return self.pick((self.chance(0.2) and rare) or vms, lambda vm: vm.name)
+        busy = self.chance(0.2) and [vm for vm in vms if activities(self.state, vm)]
+        return self.pick(busy or vms, lambda vm: vm.name)
 
     def host(self, is_suitable: Callable[[SimulatedHost], object] = bool) -> SimulatedHost:
         return self.pick(filter(is_suitable, self.world.hosts.values()), lambda host: host.name)
@@ -126,6 +128,20 @@ class Actor:
     def tenant(self, name: str) -> Client:
         """Return a client whose token is limited to one tenant."""
         return self.world.client_of(self.entry, name)
+
+    def wait_for(self, condition: Callable[[], object], seconds: float) -> None:
+        """Block until the moment at which a condition holds, or for at most `seconds`."""
+        world, moment = self.world, self.world.loop.create_future()
+
+        def check() -> None:
+            if condition() or world.faults_ended.is_set():
+                resolve_future(moment, None, None)
+
+        check()
+        world.loop.call_later(seconds, resolve_future, moment, None, None)
+        with listed_in(world.watchers, check):
+            threads.wait(moment)
+        require(not (world.exclusive or world.faults_ended.is_set()))
 
     def keep_fault(self, *seconds: float) -> None:
         """Block for one of the durations, or until the run ends its faults."""

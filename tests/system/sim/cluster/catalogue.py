@@ -13,7 +13,9 @@ for _file in sorted(Path(__file__).with_name("steps").glob("*.py")):
     import_module(f"{__package__}.steps.{_file.stem}")
 
 WITHOUT_STEP = {
-    "only nodes make the call": "AdmitMigration CheckVmDisks RenewLease RenewCertificate",
+    "only nodes make the call": (
+        "AdmitMigration CheckVmDisks JoinCluster RenewLease RenewCertificate"
+    ),
     "the call acts inside a guest, and changes no record and no simulated disk": (
         "ExecInVm CopyToVm CopyFromVm OpenVmConsole OpenVmDisplay"
     ),
@@ -35,8 +37,6 @@ WITHOUT_STEP = {
         "AdoptDisk DiscardForeignDomain DeclareLost LocateMember"
     ),
     "the call overrides the run permit, so a guest may then run twice": "StartVmAlone",
-    "a run keeps its three nodes; tests/system/sim/nodes changes members at random": (
-        "JoinCluster EnterCluster LeaveCluster RemoveMember"
-    ),
+    "only a removed node makes the call, which changes nothing in the cluster": "LeaveCluster",
 }
 """The names of RPCs, by reason."""

@@ -11,6 +11,7 @@ import msgspec
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError
 from blixard.schema.methods import Effect, Kind, Method
+from tests.support.simulation.network import not_sent
 from tests.support.simulation.peers import ClientConnection
 from tests.system.sim.cluster.actor import current_actor
 
@@ -36,6 +37,8 @@ class RecordingConnection(ClientConnection):
     @contextmanager
     def _recording(self, method: Method, request: Value) -> Iterator[None]:
         world, actor = self._host.cluster, current_actor.get()
+        if self._host in world.standalone and method.name != "EnterCluster":
+            raise not_sent(self._host.name)
         is_recorded = actor is not None and method.effect is not Effect.READ
         if is_recorded:
             actor.events.append(f"{method.name}{describe(request)}")

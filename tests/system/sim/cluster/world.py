@@ -64,6 +64,10 @@ class World(SimulatedCluster):
         self.hypervisor_faults: dict[str, Faults] = defaultdict(Faults)
         self.faulty: list[str] = []
         """The hosts that a fault keeps from working with the others."""
+        self.standalone: list[SimulatedHost] = []
+        """The hosts that run a cluster of their own, which the steps must not reach."""
+        self.watchers: list[Callable[[], None]] = []
+        """Called after each command, and after each change of a guest's state."""
         self.exclusive: list[object] = []
         self.fault_keepers: list[object] = []
         self.faults_ended = asyncio.Event()
@@ -151,9 +155,14 @@ class World(SimulatedCluster):
         has_changed = before is None or before is record or before.state is not record.state
         if has_changed:
             self.trace(f"{record.domain.name} is {record.state} on {host.name}: {record.reason}")
+            self._call_watchers()
         if has_changed and host.domains.is_executing(record.domain.uuid):
             for check in self.checks:
                 check.on_guest_running(host, record)
+
+    def _call_watchers(self) -> None:
+        for watcher in self.watchers:
+            watcher()
 
     def _slow_down_hypervisor(self, patch: pytest.MonkeyPatch) -> None:
         """Let boots, restores and replications take time, so that other events can meet them."""
@@ -188,6 +197,7 @@ class World(SimulatedCluster):
                 self.trace(command.proposer, command.body, outcome.message)
                 for check in self.checks if outcome.code is None else ():
                     check.on_command(command, before, machine.state)
+                self._call_watchers()
             return outcome
 
         patch.setattr(StateMachine, "apply", apply_and_observe)

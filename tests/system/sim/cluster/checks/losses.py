@@ -68,6 +68,8 @@ class AcceptedLosses:
                 if vm.moving and not earlier.moving:
                     self._requested_at[vm.moving] = self._now()
         self._apply_request(command.body, before, after)
+        for node in before.nodes.keys() - after.nodes.keys():
+            self._remove_node(node, before, after)
 
     def _apply_request(self, body: c.Body, before: ClusterState, after: ClusterState) -> None:
         match body:
@@ -82,7 +84,8 @@ class AcceptedLosses:
             case c.RevertVm():
                 self._revert(after, after.vms[body.uuid], self._saved[body.uuid, body.snapshot])
             case RecoverVm() if not before.vms[body.uuid].location.is_shared:
-                self._fail_over(body, before)
+                vm = before.vms[body.uuid]
+                self._fail_over(before, vm, body.node, is_automatic=bool(body.expired_renewal))
             case ReturnToOldDisk():
                 self._replace(after, body.uuid, self._saved[body.old_disk])
             case c.ResolveOperation():
@@ -131,13 +134,24 @@ class AcceptedLosses:
             pending[key] = {*pending.get(key, ()), *saved.get(name, ())}
             self._versions.allow(key, self._versions.allowed(key).union(pending[key]))
 
-    def _fail_over(self, body: RecoverVm, state: ClusterState) -> None:
+    def _remove_node(self, node: str, before: ClusterState, after: ClusterState) -> None:
+        """The VMs that survive the loss of their node continue from an old disk or a replica."""
+        for vm in before.vms_on(node):
+            if (moved := after.vms.get(vm.uuid)) is None or vm.location.is_shared:
+                continue
+            if moved.returning_to:
+                self._replace(after, vm.uuid, self._saved[moved.returning_to])
+            else:
+                self._fail_over(before, vm, moved.node, is_automatic=False)
+
+    def _fail_over(
+        self, state: ClusterState, vm: VmRecord, node: str, *, is_automatic: bool
+    ) -> None:
         """A failover loses the writes since the replica's checkpoint, and HA limits that loss."""
-        vm = state.vms[body.uuid]
-        if (replica := vm.standby_on(body.node)) is None or vm.deleting:
+        if (replica := vm.standby_on(node)) is None or vm.deleting:
             return
         oldest = self.checkpoint_times[replica.checkpoint]
-        if body.expired_renewal:
+        if is_automatic:
             limit = vm.spec.allowed_loss_seconds + LEASE_SECONDS
             oldest = max(oldest, self._written_at.get(vm.uuid, 0) - limit)
         self._replace(state, vm.uuid, self._since(state, vm, oldest))

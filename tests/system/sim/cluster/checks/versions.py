@@ -18,6 +18,7 @@ from tests.system.lab.sequences.model import Disk, Fill
 
 USED_BYTES = 3 << 16
 """The guests write to three of the blocks in which backups and replicas track changes."""
+_ZEROS = bytes(USED_BYTES)
 _STAMP_BYTES = 3
 BLANK, IMAGE = 0, int.from_bytes(IMAGE_CONTENT[:_STAMP_BYTES])
 """The versions of a new volume and of a new root disk."""
@@ -29,7 +30,7 @@ class Versions:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         image = Fill(0, len(IMAGE_CONTENT), IMAGE_CONTENT[0])
-        self._contents = {BLANK: Disk(1, ""), IMAGE: Disk(1, "", (image,))}
+        self._contents = {BLANK: Disk(0, ""), IMAGE: Disk(0, "", (image,))}
         self._history: dict[str, list[tuple[float, frozenset[int]]]] = defaultdict(list)
 
     def write(self, path: Path, version: int, random: Random) -> int:
@@ -46,7 +47,7 @@ class Versions:
     def identify(self, data: bytes) -> int | None:
         """Return the version of a disk's used bytes, or None if no guest has written them."""
         disk = self._contents.get(version := stamp_of(data))
-        return version if disk and disk.content(b"").startswith(data) else None
+        return version if disk and disk.content(_ZEROS) == data else None
 
     def allowed(self, key: str) -> frozenset[int]:
         """Return the versions that a disk may have now."""

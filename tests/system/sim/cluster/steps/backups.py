@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from blixard.hypervisor.host import live_disks
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.drill import DrillSchedule
+from blixard.model.recovery_point import PointKind
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import Power, WaitCondition
+from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.liveness import unreachable_since
 from tests.system.lab.sequences.model import POOLS
 from tests.system.sim.cluster.actor import Actor, require, step
@@ -90,7 +94,7 @@ def restore_disk(actor: Actor) -> None:
     actor.admin.restore_vm_disk(backup.name, actor.new_name("d"), backup=backup.id)
 
 
-@step(0.5, "DrillVmBackup")
+@step(0.8, "DrillVmBackup")
 def drill(actor: Actor) -> None:
     backup = _backup(actor)
     actor.admin.drill_vm_backup(backup.name, backup=backup.id, timeout_seconds=DRILL_SECONDS)
@@ -102,6 +106,25 @@ def verify_backup(actor: Actor) -> None:
     for result in actor.admin.verify_vm_backups(backups=[backup.id]):
         if result.problem and not actor.world.has_damaged_store and backup.manifest.exists():
             actor.world.fail("a good backup counts as damaged", f"{backup.id}: {result.problem}")
+
+
+@step(1)
+def list_recovery_points(actor: Actor) -> None:
+    """Disks that still lack data of their source must not count as a usable copy."""
+    vm = actor.vm()
+    require(not actor.world.faulty and not vm.location.is_shared)
+    host = actor.entry = actor.world[vm.node]
+    disk = DiskPaths(actor.state, vm.node, Layout(host.data_dir)).disks(vm)[""]
+
+    def is_incomplete() -> bool:
+        return live_disks.has_overlay(disk) and not disk.exists()
+
+    was_incomplete, points = is_incomplete(), actor.admin.list_recovery_points(vm.name).points
+    actor.did(f"lists the recovery points of {vm.name}")
+    is_usable = any(p.is_usable and (p.kind, p.node) == (PointKind.DISKS, vm.node) for p in points)
+    current = actor.state.vms.get(vm.uuid)
+    if is_usable and was_incomplete and is_incomplete() and current and current.live_copy:
+        actor.world.fail("incomplete disks count as a copy", f"{vm.name} lacks {disk}")
 
 
 @step(0.7, "DeleteVmBackups", essential=True)

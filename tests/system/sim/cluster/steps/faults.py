@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import OperationKind
 from blixard.model.vm import VmState
 from blixard.reconcile.migration.deadlines import wait_message
+from blixard.state.activities.kinds import Activity
+from blixard.state.activities.traits import TRAITS
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
 from tests.support.simulation.storage import RAFT_LOG
@@ -21,24 +25,36 @@ from tests.system.sim.cluster.world import STORE
 _OUTAGE_SECONDS = (0.5, 3, 30, 65)
 """A node counts as unreachable after 20 s, and its VMs fail over after 50 s."""
 _RELIABLE_CALLS = frozenset({"open", "observe", "observe_all", "facts", "send:waiting"})
+_WORK = (*Activity, *OperationKind)
+_WAIT_SECONDS = 20
 
 
-def _busy_hosts(actor: Actor) -> set[str]:
+def _busy_hosts(actor: Actor, work: Collection[Activity | OperationKind]) -> set[str]:
     state = actor.state
-    moves = (found for found in state.operations.values() if not found.ended)
+    moves, jobs = (
+        [found for found in table.values() if found.kind in work and not found.ended]
+        for table in (state.operations, state.backup_operations)
+    )
+    tests = [TRAITS[kind].is_active for kind in work if isinstance(kind, Activity)]
     return {
-        *(node for move in moves for node in (move.source, move.target)),
-        *(found.node for found in state.backup_operations.values() if not found.ended),
-        *(vm.node for vm in state.vms.values() if vm.live_copy or not vm.settled),
+        *(node for move in moves for node in (move.source, move.target) if node),
+        *(job.node for job in jobs),
+        *(vm.node for vm in state.vms.values() for is_active in tests if is_active(state, vm)),
     }
 
 
 @contextmanager
-def _victim(actor: Actor, fault: str) -> Iterator[SimulatedHost]:
-    """Choose a host, preferably a busy one. A second victim, which ends the quorum, is rare."""
-    faulty = actor.world.faulty
-    require(not faulty or actor.chance(0.1))
-    preferred = _busy_hosts(actor) or {actor.vm().node}
+def victim(actor: Actor, fault: str, *, is_only_fault: bool = False) -> Iterator[SimulatedHost]:
+    """Choose a host, preferably a busy one. A second victim, which ends the quorum, is rare.
+
+    The fault waits for one of a few kinds of work, because it would seldom meet short or rare work.
+    """
+    faulty, may_be_second = actor.world.faulty, actor.chance(0.1) and not is_only_fault
+    require(may_be_second or not faulty)
+    awaited = partial(_busy_hosts, actor, actor.random.sample(_WORK, len(_WORK) // 5))
+    actor.wait_for(awaited, _WAIT_SECONDS)
+    require(may_be_second or not faulty)
+    preferred = awaited() or _busy_hosts(actor, _WORK) or {actor.vm().node}
     host = actor.host(lambda host: host.name in preferred and host.name not in faulty)
     actor.did(f"{host.name} {fault}")
     with listed_in(faulty, host.name):
@@ -59,7 +75,7 @@ def wait(actor: Actor) -> None:
 
 @step(0.6)
 def kill_daemon(actor: Actor) -> None:
-    with _victim(actor, "is killed") as host:
+    with victim(actor, "is killed") as host:
         _interrupt(actor, host)
         host.kill()
         actor.keep_fault(*(0.1, 1, 3) * 3, 60)
@@ -68,13 +84,13 @@ def kill_daemon(actor: Actor) -> None:
 
 @step(0.08)
 def restart_daemon(actor: Actor) -> None:
-    with _victim(actor, "restarts") as host:
+    with victim(actor, "restarts") as host:
         threads.run(host.restart())
 
 
 @step(0.1)
 def pause_daemon(actor: Actor) -> None:
-    with _victim(actor, "hangs") as host:
+    with victim(actor, "hangs") as host:
         _interrupt(actor, host)
         actor.keep_fault(*_OUTAGE_SECONDS)
         host.process.resume()
@@ -82,20 +98,23 @@ def pause_daemon(actor: Actor) -> None:
 
 @step(0.4, essential=True)
 def cut_power(actor: Actor) -> None:
-    with _victim(actor, "loses power") as host:
+    with victim(actor, "loses power") as host:
         _interrupt(actor, host)
         host.cut_power()
         actor.keep_fault(5, 35, 35, 65)
         threads.run(host.start())
 
 
-@step(0.3)
+@step(0.5)
 def lose_migrating_host(actor: Actor) -> None:
     """Cut the power until the migration has ended, or says that it needs the host."""
     world, vm = actor.world, actor.vm(lambda vm: vm.moving)
     require(not world.faulty and actor.chance(0.3))
     migration = actor.state.operations[vm.moving]
     host = world[actor.pick((migration.source, migration.target))]
+    if actor.chance(0.6):  # The moment before the run permit moves is too short to hit by chance.
+        actor.wait_for(partial(world[migration.target].domains.is_executing, vm.uuid), 5)
+        require(not world.faulty)
 
     def unexplained_wait() -> Iterator[str]:
         current = actor.state.operations.get(migration.id)
@@ -108,13 +127,13 @@ def lose_migrating_host(actor: Actor) -> None:
         actor.did(f"{host.name} loses power during the migration of {vm.name}")
         host.cut_power()
         eventually(world, "a migration waits for a lost host", unexplained_wait)
-        actor.keep_fault(5)
+        actor.keep_fault(5, 25)
         threads.run(host.start())
 
 
-@step(0.15)
+@step(0.25)
 def shut_down_host(actor: Actor) -> None:
-    with _victim(actor, "shuts down") as host:
+    with victim(actor, "shuts down") as host:
         faults, is_slow = actor.world.hypervisor_faults[host.name], actor.chance(0.5)
         faults.ignores_power_button = lambda uuid: is_slow
         shutdown = actor.world.loop.create_task(host.shut_down())
@@ -128,7 +147,7 @@ def shut_down_host(actor: Actor) -> None:
 @step(0.2)
 def partition(actor: Actor) -> None:
     network = actor.world.network
-    with _victim(actor, "is cut off") as host:
+    with victim(actor, "is cut off") as host:
         others = [name for name in actor.world.hosts if name != host.name]
         others = [actor.pick(others)] if actor.chance(0.3) else others
         actor.did(f"from {' and '.join(others)}")
@@ -170,7 +189,7 @@ def hang_storage(actor: Actor) -> None:
 @step(0.05)
 def hang_raft_log(actor: Actor) -> None:
     hung = actor.world.storage.hung
-    with _victim(actor, "cannot write its log") as host, listed_in(hung, (host.name, RAFT_LOG)):
+    with victim(actor, "cannot write its log") as host, listed_in(hung, (host.name, RAFT_LOG)):
         actor.keep_fault(*_OUTAGE_SECONDS)
 
 
@@ -192,6 +211,8 @@ def lose_root_disk(actor: Actor) -> None:
     Path(record.domain.overlay.path).unlink(missing_ok=True)
     actor.world.data.losses.destroyed.add(vm.uuid)
     actor.did(f"{vm.name} loses its root disk")
+    if actor.chance(0.7):
+        actor.admin.start_vm(vm.name)  # The node then notices the loss.
 
 
 @step(0.5)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from blixard.model.operation import Unmovable
 from blixard.model.requests import Returning
-from blixard.model.vm import Power
+from blixard.model.vm import WaitCondition
 from blixard.state.liveness import unreachable_since
 from tests.system.sim.cluster.actor import Actor, require, step
 
@@ -42,13 +42,15 @@ def fail_over(actor: Actor) -> None:
         actor.admin.recover_vm(vm.name, from_node=vm.node, host_is_off=is_off, force=True)
 
 
-@step(4, "RecoverVm")
+@step(1.5, "RecoverVm")
 def return_to_old_disk(actor: Actor) -> None:
     old = actor.pick((o for o in actor.state.old_disks.values() if o.paths), lambda o: o.name)
     vm = actor.vm(lambda vm: vm.uuid == old.vm)
     is_off = not actor.world[vm.node].has_power
-    require(is_off or vm.power is Power.STOPPED or actor.chance(0.1))
     with actor.keeping_faults():
+        if not is_off and actor.chance(0.7):
+            actor.admin.stop_vm(vm.name, force=True)
+            actor.admin.wait_vm(vm.name, [WaitCondition.STOPPED], timeout_seconds=5)
         actor.admin.recover_vm(vm.name, old_disk=old.id, from_node=vm.node, host_is_off=is_off)
 
 

@@ -1,0 +1,59 @@
+"""A step that removes a node, reinstalls its host, and joins the host again."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from functools import partial
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.members import MemberRole
+from tests.support.simulation import threads
+from tests.support.simulation.host import SimulatedHost
+from tests.system.lab.sequences.model import LOCAL_POOL
+from tests.system.sim.cluster.actor import Actor, listed_in, step
+from tests.system.sim.cluster.checks.ending import eventually
+from tests.system.sim.cluster.steps.faults import victim
+
+
+@step(0.1, "RemoveMember", "EnterCluster")
+def replace_host(actor: Actor) -> None:
+    """Earlier work continues meanwhile, but no step begins, because two voters bear no fault."""
+    world = actor.world
+    with victim(actor, "is lost", is_only_fault=True) as host, listed_in(world.exclusive, actor):
+        host.cut_power()
+        actor.keep_fault(5, 25)
+        eventually(world, "a node cannot be removed", partial(_remove, actor, host))
+        if _is_member(actor, host):
+            threads.run(host.start())
+            return
+        for directory in (host.data_dir, *world.root.glob(f"{LOCAL_POOL}/*-{host.name}")):
+            shutil.rmtree(directory)
+        with listed_in(world.standalone, host):
+            threads.run(host.start())
+            eventually(world, "a host cannot join", partial(_join, actor, host))
+            threads.run(host.restart_after_join())
+        eventually(world, "a new node gets no vote", partial(_non_voters, actor))
+
+
+def _is_member(actor: Actor, host: SimulatedHost) -> bool:
+    return any(member.name == host.name for member in actor.state.members.values())
+
+
+def _remove(actor: Actor, host: SimulatedHost) -> Iterator[str]:
+    """Give up if a rule refuses the removal, such as that of deletion protection."""
+    try:
+        actor.admin.remove_member(host.name, data_lost=True)
+    except BlixardError as error:
+        if error.code not in {Code.FAILED_PRECONDITION, Code.NOT_FOUND}:
+            yield error.message
+
+
+def _join(actor: Actor, host: SimulatedHost) -> Iterator[str]:
+    token, _ = actor.admin.create_enrolment(role=MemberRole.VOTER)
+    actor.world.client_of(host).enter_cluster([actor.entry.daemon.addresses["https"]], token)
+    yield from ()
+
+
+def _non_voters(actor: Actor) -> Iterator[str]:
+    yield from actor.world.hosts.keys() - {m.name for m in actor.admin.members().members if m.votes}
