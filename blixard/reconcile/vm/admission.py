@@ -22,7 +22,6 @@ from blixard.reconcile.vm.plan import (
 from blixard.reconcile.vm.streaming import uses_streaming
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import disks_of
-from blixard.state.pools.locks import is_waiting_for_lock
 from blixard.state.vm.lost_disks import needs_base_image
 
 _STEPS_NEEDING_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
@@ -35,6 +34,7 @@ class Admission:
     """Admits the steps of one VM.
 
     `is_streamed` tells whether the admitted step uses the VM's image over NBD.
+    The worker sets `is_waiting_for_lock` while its rounds fail on the lock of a shared disk.
     """
 
     def __init__(self, uuid: str, ports: ReconcilePorts, images: ImageWaiter) -> None:
@@ -44,6 +44,7 @@ class Admission:
         self.disks = DiskPresence(ports)
         self._foreign_clients = ForeignClientCheck(ports)
         self.is_streamed = False
+        self.is_waiting_for_lock = False
 
     async def prepare(self, step: Step, record: VmRecord, observed: Observation | None) -> bool:
         """Check the disks and fetch the images. Return False if the step has become obsolete."""
@@ -55,7 +56,7 @@ class Admission:
             # keep one of the few connections to libvirt that all guests share.
             await self._ports.pools.require(blocklisted_disks(self._ports.state(), record))
         is_boot = step is Step.START and observed is not None and is_off(observed)
-        if step is Step.RECOVER or (is_boot and is_waiting_for_lock(record)):
+        if step is Step.RECOVER or (is_boot and self.is_waiting_for_lock):
             await require_released(self._ports, record)
         # Fetch the images before taking a concurrency slot, because a fetch can take a long time.
         if step in _STEPS_NEEDING_IMAGE:

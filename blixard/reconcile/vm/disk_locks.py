@@ -26,7 +26,6 @@ from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import StoredDisk, disks_of
 from blixard.state.pools.locks import (
     client_wait_message,
-    is_wait_message,
     lock_wait_message,
     reset_wait_message,
     shared_pools_of,
@@ -35,6 +34,15 @@ from blixard.state.pools.locks import (
 RETRY_SECONDS = 2.0
 DEAD_CLIENT_SECONDS = 45.0
 """Ceph lists a client for 30 s after its death. A client that stays longer than this is alive."""
+
+
+class _LockWaitError(BlixardError):
+    """Says what a start is waiting for, unlike the lock errors of QEMU."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(
+            Code.UNAVAILABLE, message, retry_after=RETRY_SECONDS, reason=Reason.DISK_LOCKED
+        )
 
 
 class ForeignClientCheck:
@@ -65,7 +73,7 @@ class ForeignClientCheck:
             self._request = vm.power_generation
             self._refuse_at = time.monotonic() + DEAD_CLIENT_SECONDS
         if time.monotonic() < self._refuse_at:
-            raise _wait_error(client_wait_message(use))
+            raise _LockWaitError(client_wait_message(use))
         message = (
             f"{use}, and a second writer would corrupt the disk: shut down the guest or end the "
             "program on that host, and then try again"
@@ -104,14 +112,14 @@ async def require_released(ports: ReconcilePorts, vm: VmRecord) -> None:
     disks = disks_of(state, vm)
     await ports.pools.require_own(disks)
     if message := reset_wait_message(state, vm, int(time.time() * 1000), HaTimings().margin_ms):
-        raise _wait_error(message)
+        raise _LockWaitError(message)
     for pool in (pool for pool in pools if pool.spec.capabilities.files):
         in_pool = (disk for disk in disks if disk.location.pool == pool.spec.name)
         # The pool has just passed its probe, so a call that hangs is waiting for the other host.
         with suppress(BlixardError):
             if not any([await ports.pools.clients(disk) for disk in in_pool]):
                 continue
-        raise _wait_error(lock_wait_message(ports.pools.last_mount(pool)))
+        raise _LockWaitError(lock_wait_message(ports.pools.last_mount(pool)))
 
 
 def as_lock_wait(ports: ReconcilePorts, vm: VmRecord, error: BlixardError) -> BlixardError | None:
@@ -119,9 +127,9 @@ def as_lock_wait(ports: ReconcilePorts, vm: VmRecord, error: BlixardError) -> Bl
     pools = shared_pools_of(ports.state(), vm)
     if error.reason != Reason.DISK_LOCKED or not pools:
         return None
-    if is_wait_message(error.message):
+    if isinstance(error, _LockWaitError):
         return error
-    return _wait_error(lock_wait_message(ports.pools.last_mount(pools[0])))
+    return _LockWaitError(lock_wait_message(ports.pools.last_mount(pools[0])))
 
 
 def _describe_host(state: ClusterState, address: str) -> str:
@@ -129,9 +137,3 @@ def _describe_host(state: ClusterState, address: str) -> str:
         if urlsplit(f"//{member.address}").hostname == address:
             return f"node {member.name} ({address})"
     return f"host {address}"
-
-
-def _wait_error(message: str) -> BlixardError:
-    return BlixardError(
-        Code.UNAVAILABLE, message, retry_after=RETRY_SECONDS, reason=Reason.DISK_LOCKED
-    )

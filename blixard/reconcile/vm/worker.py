@@ -63,7 +63,6 @@ from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, 
 from blixard.reconcile.vm.steps import StepExecutor
 from blixard.reconcile.vm.streaming import switch_if_stored
 from blixard.state.pools.disks import disks_of, moving_disk, volume_disk
-from blixard.state.pools.locks import is_waiting_for_lock
 
 _log = structlog.get_logger(__name__)
 
@@ -116,7 +115,7 @@ class VmWorker:
         self._mover = DiskMover(ports, self._reporter.report_message)
         self._images = ImageWaiter(uuid, ports, self._reporter.report)
         self._closing = False
-        admission = Admission(uuid, ports, self._images)
+        self._admission = admission = Admission(uuid, ports, self._images)
         self._disks = admission.disks
         self._steps = StepExecutor(
             uuid, ports, admission, self._reporter.report, lambda: self._closing
@@ -180,7 +179,7 @@ class VmWorker:
                 try:
                     async with containing_errors(f"worker of VM {record.name}", self._on_failure):
                         next_round = await self._run_round(record)
-                    self._failures = 0
+                    self._failures, self._admission.is_waiting_for_lock = 0, False
                 except BlixardError as error:
                     next_round = await self._handle_failure(record, error)
                 if next_round.seconds != 0.0:
@@ -412,8 +411,9 @@ class VmWorker:
             error, wait, self._failures = lock_wait, lock_wait.retry_after or wait, 0
         next_round = NextRound(wait, is_backoff=True)
         self._failures += 1
-        if not (lock_wait and is_waiting_for_lock(record)):
+        if not (lock_wait and self._admission.is_waiting_for_lock):
             _log.warning("vm step failed, retrying", vm=record.name, error=str(error), wait=wait)
+        self._admission.is_waiting_for_lock = lock_wait is not None
         if record.settled and record.report.state is VmState.FAILED and not record.deleting:
             # Keep the original failure's message, which matters more than this error.
             return next_round

@@ -19,16 +19,6 @@ def shared_pools_of(state: ClusterState, vm: VmRecord) -> list[PoolRecord]:
     return [state.pools[name] for name in sorted(names) if name in state.pools]
 
 
-def is_waiting_for_lock(vm: VmRecord) -> bool:
-    """Return whether the VM's start waits for another host. Every node would have to wait."""
-    return not vm.settled and is_wait_message(vm.report.message)
-
-
-def is_wait_message(message: str) -> bool:
-    """Return whether a message is one of the wait messages of this module."""
-    return message.startswith(_WAITING)
-
-
 def lock_wait_message(mount: PoolMount) -> str:
     """Return the status of a VM whose disk is locked."""
     return f"{_WAITING}, which another host or process has locked: {describe_lock_expiry(mount)}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec import UNSET
@@ -19,7 +20,7 @@ from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.scheduler.ha.failover_time import FailoverTime, expected_failover_time
 from blixard.scheduler.replication.failover import plan_failover
 from blixard.state.pools.failover import ha_warnings
-from blixard.state.pools.locks import is_waiting_for_lock, reset_wait_message
+from blixard.state.pools.locks import reset_wait_message
 from tests.reconcile.pools.test_fencing import remount
 from tests.reconcile.pools.test_hosts import fail_over, hosts, root_file
 from tests.support.clusters.in_process_hosts import Hosts
@@ -57,8 +58,7 @@ async def test_a_failover_waits_for_the_lock_of_the_dead_host(
         plan = plan_failover(hosts.state, vm, node="n2", host_is_off=True, force=True)
         assert "powered off or reset" in plan.summary.notes[0]
         hosts.commit(plan.body)
-        await until(lambda: is_waiting_for_lock(hosts.state.vms[vm.uuid]), "the VM waits")
-        assert "lease time" in hosts.state.vms[vm.uuid].report.message
+        await until(lambda: "lease time" in hosts.state.vms[vm.uuid].report.message, "the VM waits")
         assert await hosts["n2"].backend.observe(vm.uuid) is None
     finally:
         lock.release()
@@ -71,6 +71,7 @@ async def test_a_start_that_meets_a_lock_is_retried_without_backoff(
 ) -> None:
     vm = await hosts.vm(pool="nas", on=False)
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (3600.0,))
+    monkeypatch.setattr("blixard.reconcile.vm.admission.require_released", lock_test := AsyncMock())
     messages: list[str] = []
 
     def fail_twice(call: str, uuid: str) -> BlixardError | None:
@@ -85,6 +86,7 @@ async def test_a_start_that_meets_a_lock_is_retried_without_backoff(
     )
     await wait_running(hosts, vm.uuid)
     assert "another host or process has locked" in messages[1]
+    assert lock_test.await_count == 2, "only the retries look for the lock before they start QEMU"
 
 
 async def test_a_manual_failover_of_an_armed_vm_waits_for_the_watchdog(
