@@ -11,7 +11,7 @@ from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.disks import clone as disk_clone
 from blixard.hypervisor.disks.copy import cannot_copy_error
 from blixard.hypervisor.fake.domains import FakeDomains
-from blixard.hypervisor.fake.overlay import is_placeholder
+from blixard.hypervisor.fake.overlay import is_placeholder, with_base
 from blixard.hypervisor.host.check import check_domain
 from blixard.hypervisor.host.files import write_private
 
@@ -34,7 +34,8 @@ class FakeClones(FakeDomains):
 
         async def write(path: str, _: ProgressCallback) -> bool:
             self._inject_fault("clone_disks:write", clone_source.uuid)
-            await asyncio.to_thread(write_private, Path(path), contents[path])
+            content = with_base(contents[path], domain.overlay.base_path)
+            await asyncio.to_thread(write_private, Path(path), content)
             return True
 
         async def work() -> bool:

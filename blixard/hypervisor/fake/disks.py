@@ -23,7 +23,7 @@ from blixard.hypervisor.host.check import (
     check_size,
     check_uuid,
 )
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
@@ -167,6 +167,9 @@ class FakeDisks(FakeDomains):
             raise cannot_copy_error(source, "does not exist" if record is None else PROBLEM_RUNNING)
         self._refuse_rbd("copy", (record.domain.overlay.path, domain.overlay.path))
         path = Path(record.domain.overlay.path)
+        if is_shared(path) and await asyncio.to_thread(is_placeholder, record.domain.overlay):
+            # The disk may name the image directory of another fake node.
+            await asyncio.to_thread(write_placeholder, record.domain.overlay)
         return await copy_root_disk(path, domain, inspect=is_placeholder, on_progress=on_progress)
 
     async def _export_disk(

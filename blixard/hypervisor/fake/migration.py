@@ -31,6 +31,7 @@ from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.changes import copy_changes
 from blixard.hypervisor.fake.domains import FakeDomains
+from blixard.hypervisor.fake.overlay import with_base
 from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
@@ -354,12 +355,10 @@ def relocate_snapshot(snapshot: StoredSnapshot, target: Domain) -> StoredSnapsho
         drivers=target.drivers,
     )
     booted = None if snapshot.record.booted is None else domain
-    line, _, written = snapshot.overlay.partition(b"\n")
-    line = line.replace(old.overlay.base_path.encode(), target.overlay.base_path.encode())
     return replace(
         snapshot,
         record=replace(snapshot.record, domain=domain, booted=booted),
-        overlay=line + b"\n" + written,
+        overlay=with_base(snapshot.overlay, target.overlay.base_path),
         volumes={new_paths.get(path, path): text for path, text in snapshot.volumes.items()},
     )
 

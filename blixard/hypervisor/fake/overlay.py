@@ -66,6 +66,16 @@ def write_placeholder(overlay: Overlay) -> None:
         write_private(path, text.encode() + written)
 
 
+def with_base(content: bytes, base_path: str) -> bytes:
+    """Return a disk file's content with another path of its image. A volume is unchanged.
+
+    A copy of a shared disk needs this, because that disk may name the image of another fake node.
+    """
+    line, _, written = content.partition(b"\n")
+    size, separator, _ = line.partition(b" bytes on ")
+    return size + separator + f"{base_path}\n".encode() + written if separator else content
+
+
 def placeholder_bytes(path: Path) -> int:
     return int(_first_line(path).split()[3])
 

@@ -12,8 +12,10 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.disks.move import copy_idle_disk
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.migration import relocate_snapshot
+from blixard.hypervisor.fake.overlay import write_placeholder
 from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
 from blixard.hypervisor.host.check import check_uuid
+from blixard.hypervisor.host.layout import is_shared
 
 REASON_MOVING = "switching a disk to another pool"
 
@@ -32,6 +34,9 @@ class FakePools(FakeDomains):
             await self.reader_lock.end(move.uuid, "a disk is moving to another pool")
         if not await copy_idle_disk(move, on_progress):
             return False
+        if record and record.domain.overlay.path == move.source and is_shared(move.source):
+            # A shared disk may name the image directory of another fake node.
+            await asyncio.to_thread(write_placeholder, _pivoted(record.domain, move).overlay)
         record = self._records.get(move.uuid)
         if record is not None and record.state in ACTIVE_STATES and record.booted is not None:
             domain, booted = _pivoted(record.domain, move), _pivoted(record.booted, move)

@@ -1,0 +1,22 @@
+"""Sequences in which two features meet, reduced from failures of the cluster simulation."""
+
+from __future__ import annotations
+
+from tests.support.clusters.operated import OperatedCluster
+
+
+async def test_a_shared_disk_is_copied_to_the_data_directory_of_a_later_node(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_shared_pool()
+    await cluster.run("vm create web --node node1 --image tiny --disk 2MiB --pool shared")
+    data = cluster.write("web", "first")
+    await cluster.run("vm migrate web --to node2")
+    await cluster.run("vm clone web copy --pool default")
+    await cluster.run("vm start copy")
+    await cluster.run("vm snapshot create web first")
+    await cluster.run("vm update web --pool default")
+    await cluster.run("vm snapshot revert web first")
+    await cluster.run("vm restart web --force")
+    await cluster.assert_runs_with("web", data)
