@@ -161,6 +161,9 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     """
     new = replace(state.vms[old.uuid], generation_uuid=old.generation_uuid)
     obsolete = None if old.location.pool in {"", new.location.pool} else old.location.pool
+    if obsolete is None and new.node == old.node and state.level >= c.ACTIVITIES_LEVEL:
+        # The node has yet to delete the copy that an earlier move or restore has left.
+        obsolete = None if old.location.obsolete == new.location.pool else old.location.obsolete
     return vm_table.put(
         state,
         replace(

@@ -135,12 +135,25 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
         else cloning_blocker(state, source, cloning)
     ):
         raise Refused(Code.CONFLICT, reason, field="clone_of")
+    if state.level >= c.ACTIVITIES_LEVEL and _has_outgrown(source, clone):
+        message = f"a disk of VM {source.name} was resized concurrently"
+        raise Refused(Code.CONFLICT, message, field="clone_of")
     if source.node != clone.node:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"the disk of VM {source.name} is on {source.node}, not {clone.node}",
             field="clone_of",
         )
+
+
+def _has_outgrown(source: VmRecord, clone: VmRecord) -> bool:
+    originals = clone.cloning.volumes if clone.cloning else {}
+    sizes = {disk.volume: disk.size_mib for disk in source.spec.disks}
+    return source.disk_bytes > clone.disk_bytes or any(
+        sizes[originals[disk.volume]] > disk.size_mib
+        for disk in clone.spec.disks
+        if disk.volume in originals
+    )
 
 
 def finish_clone(
