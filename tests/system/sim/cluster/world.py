@@ -87,6 +87,8 @@ class World(SimulatedCluster):
         patch.setattr("blixard.services.staging.restore_journal.KEEP_SECONDS", 60)
         patch.setattr("blixard.services.staging.restore_staging.STALE_SECONDS", 30)
         patch.setattr("blixard.hypervisor.disks.staging.STALE_SECONDS", 120)
+        # Building the same paths again and again would take 5% of the CPU time.
+        patch.setattr(Path, "__truediv__", lru_cache(maxsize=None)(Path.__truediv__))
         self.loop.set_exception_handler(lambda loop, context: self.trace(str(context)))
 
     @property

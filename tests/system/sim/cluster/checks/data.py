@@ -13,13 +13,16 @@ from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.fake.domains import NO_SPACE_REASON
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import live_disks
-from blixard.model.replicated.commands import Command
+from blixard.hypervisor.host.layout import is_shared
+from blixard.model.replicated.commands import Command, ReportVm
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from tests.support.simulation.host import SimulatedHost
 from tests.support.simulation.hypervisor import Hypervisor
 from tests.support.simulation.loop import OUTSIDE, current_process
 from tests.system.sim.cluster.checks.base import Check
-from tests.system.sim.cluster.checks.losses import AcceptedLosses, Backup
+from tests.system.sim.cluster.checks.losses import AcceptedLosses, Backup, disk_keys
 from tests.system.sim.cluster.checks.versions import USED_BYTES, Versions, stamp_of
 
 if TYPE_CHECKING:
@@ -35,19 +38,32 @@ class DataCheck(Check):
         self.losses = AcceptedLosses(self.versions, world.loop.time)
         self._backed_up: dict[tuple[str, str], list[int]] = {}
         self._verified: dict[Path, tuple[tuple[int, int, int], int]] = {}
+        self._failed_clones: set[str] = set()
         world.storage.on_store_rename = self._on_store_rename
         self._observe_checkpoints(patch)
+        self._share_base_image(patch)
 
     def on_command(self, command: Command, before: ClusterState, after: ClusterState) -> None:
         self.losses.on_command(command, before, after)
+        if isinstance(command.body, ReportVm):
+            self._excuse_failed_clone(after, after.vms[command.body.uuid])
+
+    def _excuse_failed_clone(self, state: ClusterState, vm: VmRecord) -> None:
+        """A clone that a fault has failed no longer holds its source, so a retry can fail too."""
+        if vm.clone_of and vm.report.state is VmState.FAILED and vm.uuid not in self._failed_clones:
+            self._failed_clones.add(vm.uuid)
+            source = state.vms.get(vm.clone_of)
+            if self.world.storage.full or source is None or source.node != vm.node:
+                self.losses.destroyed.update(disk_keys(state, vm).values())
 
     def on_guest_running(self, host: SimulatedHost, record: DomainRecord) -> None:
-        self.verify_domain(record)
+        if not self._is_discarded(record.domain.uuid):
+            self.verify_domain(record)
         OUTSIDE.call_later(self.world.random.random() ** 3, self.write, host, record.domain.uuid)
 
     def write(self, host: SimulatedHost, uuid: str) -> None:
         """Let a guest write to each of its disks, if the guest is running."""
-        if not host.domains.is_executing(uuid):
+        if not host.domains.is_executing(uuid) or self._is_discarded(uuid):
             return
         record, storage = host.domains.records[uuid], self.world.storage
         for key, path in disks_of(record):
@@ -81,6 +97,11 @@ class DataCheck(Check):
             self.world.fail("a write is lost", detail)
         return version if version in allowed else None
 
+    def _is_discarded(self, uuid: str) -> bool:
+        """The guest of a cancelled live restore runs until its node has learned of the request."""
+        vm = self.world.state.vms.get(uuid)
+        return bool(vm and vm.restoring and not vm.restoring.backup)
+
     def _read(self, path: Path, allowed: frozenset[int]) -> int | None:
         fingerprint, version = self._verified.get(path, (None, None))
         if fingerprint == _fingerprint(path):
@@ -104,6 +125,17 @@ class DataCheck(Check):
                         self._backed_up[source] = self.verify_domain(record)
 
         patch.setattr(Hypervisor, "_save_silently", save_and_observe)
+
+    def _share_base_image(self, patch: pytest.MonkeyPatch) -> None:
+        """Real hosts have an image at one path, so a shared disk outlives its first host."""
+        load, image = DiskContent.__init__, str(self.world.root / "tiny.img")
+
+        def load_with_image(content: DiskContent, path: Path | str) -> None:
+            load(content, path)
+            if content._base and is_shared(path):
+                content._base = image
+
+        patch.setattr(DiskContent, "__init__", load_with_image)
 
     def _on_store_rename(self, target: Path) -> None:
         if target.parent.name == "backups":

@@ -18,6 +18,8 @@ from tests.system.sim.cluster.steps.vms import VOLUMES_MAX, has_room
 from tests.system.sim.cluster.world import TENANTS
 
 DRILL_SECONDS = 20
+BACKUPS_MAX = 8
+"""Each job on the store takes longer with every backup."""
 
 
 def stored_backups(actor: Actor, vm: VmRecord | None = None) -> list[Backup]:
@@ -34,6 +36,7 @@ def _backup(actor: Actor, vm: VmRecord | None = None) -> Backup:
 @step(2, "BackupVm", essential=True)
 def back_up(actor: Actor) -> None:
     vm = actor.vm()
+    require(len(stored_backups(actor)) < BACKUPS_MAX or not stored_backups(actor, vm))
     actor.tenant(vm.owner).backup_vm(vm.name, full=actor.chance(0.1))
 
 
