@@ -1,4 +1,4 @@
-"""An `OperatedCluster` whose daemons run on a `VirtualLoop`."""
+"""An `OperatedCluster` whose daemons run on a `VirtualLoop`. See docs/development/simulation.md."""
 
 from __future__ import annotations
 

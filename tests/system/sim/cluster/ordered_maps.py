@@ -1,10 +1,14 @@
-"""Replaces the collections of `rpds`, whose order is random in a way that no seed controls."""
+"""Orders what no seed controls: the collections of `rpds`, and the entries of directories."""
 
 from __future__ import annotations
 
+import os
 import sys
+import tempfile
 from collections.abc import Iterable
-from typing import Any
+from operator import attrgetter
+from random import Random
+from typing import Any, Self
 
 import rpds
 
@@ -52,7 +56,30 @@ class OrderedSet(frozenset[Any]):
         return OrderedSet(self.union(*others))
 
 
+class _SortedEntries:
+    """Replaces `os.scandir`, whose order depends on the kernel's version."""
+
+    _scan = staticmethod(os.scandir)
+
+    def __init__(self, path: Any = ".") -> None:
+        self._entries = iter(sorted(self._scan(path), key=attrgetter("name")))
+
+    def __next__(self) -> os.DirEntry[Any]:
+        return next(self._entries)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def close(self, *_: object) -> None:
+        pass
+
+    __enter__, __exit__ = __iter__, close
+
+
 def install() -> None:
     """Replace the collections for all modules that are imported from now on."""
     assert "blixard.state" not in sys.modules
     rpds.HashTrieMap, rpds.HashTrieSet = OrderedMap, OrderedSet
+    list_names = os.listdir
+    os.listdir, os.scandir = lambda path=".": sorted(list_names(path)), _SortedEntries
+    tempfile._Random = lambda: Random(0)
