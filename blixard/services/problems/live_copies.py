@@ -8,6 +8,7 @@ from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.vm import Power, VmState
 from blixard.scheduler.replication.old_disk_return import return_after_cancellation
 from blixard.services.problems.facts import Facts
+from blixard.state.activities.messages import cancellation_condition
 from blixard.state.liveness import unreachable_since
 
 
@@ -28,6 +29,7 @@ def stalled(facts: Facts) -> Iterator[Problem]:
                 detail=status.error,
                 remedy=f"remove the cause, and node {vm.node} then continues. If the source "
                 f"is lost, 'blixard vm cancel-copy {vm.name} --dry-run' shows what giving up costs"
+                + cancellation_condition(facts.state, vm)
                 + (way_back and f". {facts.privileged(way_back)}"),
                 node=vm.node,
                 tenant=vm.owner,

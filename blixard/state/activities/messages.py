@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from blixard.model.pool import describe_pool
+from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.state.activities.kinds import CLONE_SOURCES, EXCLUSIVE, Action, Activity
 from blixard.state.activities.traits import changing_snapshots, pending_clones
@@ -19,6 +20,8 @@ def explain(state: ClusterState, vm: VmRecord, activity: Activity, action: Actio
     """Return the message for an activity that is in progress."""
     if activity in EXCLUSIVE:
         return _exclusive(state, vm, action)
+    if activity is Activity.LIVE_COPY:
+        return _live_copy(state, vm, action)
     if activity in CLONE_SOURCES:
         return _clone_source(state, vm, action)
     if action is Action.RESTORE and activity in {Activity.DELETION, Activity.CLONING}:
@@ -91,7 +94,16 @@ def _drill(vm: VmRecord, action: Action) -> str:
     return f"{fact}: to work with the backup, run '{restore}'"
 
 
-def _live_copy(vm: VmRecord, action: Action) -> str:
+def cancellation_condition(state: ClusterState, vm: VmRecord) -> str:
+    """Return the clause to append to the advice of ``vm cancel-copy``, or ''."""
+    assert vm.live_copy
+    volumes = filter(None, map(state.volumes.get, vm.live_copy.volumes))
+    if vm.spec.deletion_protection or any(volume.deletion_protection for volume in volumes):
+        return ", once deletion protection is off"
+    return ""
+
+
+def _live_copy(state: ClusterState, vm: VmRecord, action: Action) -> str:
     assert vm.live_copy
     kind = vm.live_copy.status.kind
     fact = f"the live {kind} of VM {vm.name} has to finish first"
@@ -111,6 +123,7 @@ def _live_copy(vm: VmRecord, action: Action) -> str:
             return (
                 f"{fact}: wait with 'blixard vm wait {vm.name} --for copied', or see what 'blixard "
                 f"vm cancel-copy {vm.name} --dry-run' would discard"
+                + (cancellation_condition(state, vm) if state.level >= ACTIVITIES_LEVEL else "")
             )
     return fact
 
@@ -135,7 +148,6 @@ def _snapshot_work(vm: VmRecord, action: Action) -> str:
 _WORDINGS: Mapping[Activity, Callable[[VmRecord, Action], str]] = {
     Activity.DELETION: lambda vm, _: f"VM {vm.name} is being deleted",
     Activity.DRILL: _drill,
-    Activity.LIVE_COPY: _live_copy,
     Activity.CLONING: _cloning,
     Activity.REVERT: _snapshot_work,
     Activity.SNAPSHOT: _snapshot_work,

@@ -10,6 +10,8 @@ from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.records import Cloning
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import VolumeState
+from blixard.state.activities.kinds import Action, Activity
+from blixard.state.activities.vm_activities import blocker
 from blixard.state.backup.restores import inherit_revisions
 from blixard.state.outcome import Refused
 from blixard.state.vm.clones import check_source
@@ -48,3 +50,10 @@ def test_a_clone_is_planned_again_if_its_source_has_grown(disk: str) -> None:
     check_source(replace(state, level=ACTIVITIES_LEVEL - 1), clone)
     with pytest.raises(Refused, match="resized concurrently"):
         check_source(state, clone)
+
+
+def test_the_advice_to_cancel_a_live_copy_names_deletion_protection() -> None:
+    cluster = Situation(Activity.LIVE_COPY)
+    assert blocker(cluster.state, cluster.vm(), Action.TRANSFER).endswith("would discard")
+    cluster.edit(spec=replace(cluster.vm().spec, deletion_protection=True))
+    assert blocker(cluster.state, cluster.vm(), Action.TRANSFER).endswith("protection is off")
