@@ -111,7 +111,9 @@ class World(SimulatedCluster):
             spec = PoolSpec(name=name, path=str(path), shared=is_shared, plain_directory=True)
             await client.set_pool(spec)
         await client.set_network(NetworkSpec(name=NETWORK, subnet="10.20.0.0/24"))
-        dongles = DeviceClassSpec(name=DEVICE_CLASS, bus=DeviceBus.USB, ids=("0529:0001",))
+        dongles = DeviceClassSpec(
+            name=DEVICE_CLASS, bus=DeviceBus.USB, ids=("0529:0001",), tenants=TENANTS
+        )
         await client.set_device_class(dongles)
         await client.set_vm_retention(choice((0, 3600)))
         for name in TENANTS:

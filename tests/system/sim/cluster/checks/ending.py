@@ -11,6 +11,7 @@ from functools import partial
 
 from blixard.client.blocking import Client
 from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
@@ -148,6 +149,8 @@ def _files(world: World, client: Client) -> Iterator[str]:
     for node in world.hosts:  # Only its own node can tell at once that a lease's holder has died.
         backups = [backup.id for backup in client.vm_backups()]
         client.delete_vm_backups(backups, node=node, data_lost=True)
+    for node, key in world.data.losses.kept_stagings:  # The manual leaves these to the operator.
+        Staging(Layout(world[node].data_dir).vms, key).discard()
     layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))
     for layout in map(Layout, layouts):
         for directory in (layout.vms, layout.volumes, layout.replicas):

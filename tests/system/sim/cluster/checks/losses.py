@@ -42,6 +42,8 @@ class AcceptedLosses:
         self.backups: dict[str, Backup] = {}
         self.checkpoint_times: dict[str, float] = {}
         self.destroyed: set[str] = set()
+        self.kept_stagings: list[tuple[str, str]] = []
+        """The node and ID of the replaced files of each live restore whose host was lost."""
         self._requested_at: dict[object, float] = {}
         self._saved: dict[object, Saved] = {}
         self._reverts: dict[str, dict[str, Iterable[int]]] = {}
@@ -65,6 +67,8 @@ class AcceptedLosses:
                 self._versions.allow(vm.uuid, self._versions.allowed(vm.uuid) or {IMAGE})
             elif earlier is not vm:
                 self._follow_snapshots(after, earlier, vm)
+                if earlier.live_copy and earlier.node != vm.node:
+                    self.kept_stagings.append((earlier.node, earlier.live_copy.replaced_id))
                 if vm.moving and not earlier.moving:
                     self._requested_at[vm.moving] = self._now()
         self._apply_request(command.body, before, after)

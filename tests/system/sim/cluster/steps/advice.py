@@ -16,7 +16,9 @@ from tests.system.sim.cluster.steps.backups import stored_backups
 
 _TRANSIENT_CODES = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CONFLICT})
 _NEEDS_A_REAL_HOST = re.compile(r"'blixard (doctor|support|vm console)")
-_NEEDS_A_REPAIR_FIRST = re.compile(r"remove the cause(, then| and)|stop or migrate other VMs")
+_NEEDS_A_REPAIR_FIRST = re.compile(
+    r"remove the cause(, then| and)|stop or migrate other VMs|protection is off"
+)
 _LACKS_ARGUMENTS = re.compile(r"'blixard (vm purge|vm recover|[^']* [A-Z]+)'")
 _ROUTINE = re.compile(r"'blixard [^']* (show|restart) ")
 _STABLE_SECONDS = 2
