@@ -23,6 +23,7 @@ from blixard.hypervisor.host.check import (
     check_size,
     check_uuid,
 )
+from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.model.foreign import ForeignDomain
@@ -158,6 +159,8 @@ class FakeDisks(FakeDomains):
             if is_rbd(overlay.path):
                 await self._storage.rbd.grow(overlay.path, size_bytes)
             else:
+                with file_errors("growing the root disk"):  # A lost disk must stay lost.
+                    await asyncio.to_thread(Path(overlay.path).stat)
                 await asyncio.to_thread(write_placeholder, overlay)
             await self._save(msgspec.structs.replace(record, disk_bytes=size_bytes))
 

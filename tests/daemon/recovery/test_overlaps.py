@@ -20,3 +20,13 @@ async def test_a_shared_disk_is_copied_to_the_data_directory_of_a_later_node(
     await cluster.run("vm snapshot revert web first")
     await cluster.run("vm restart web --force")
     await cluster.assert_runs_with("web", data)
+
+
+async def test_a_resize_does_not_recreate_a_lost_disk(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("web")
+    await cluster.run("vm stop web --force")
+    (disk := cluster.files("web")[0]).unlink()
+    await cluster.run("vm start web", code=None)
+    await cluster.run("vm update web --disk 3MiB", code=None)
+    assert cluster.vm("web").spec.disk_mib == 3
+    assert not disk.exists()
