@@ -9,6 +9,7 @@ from __future__ import annotations
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import BeginMigration
 from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import VmState
 from blixard.scheduler import faults
 from blixard.scheduler.ha.handover import handover_blocker
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
@@ -70,7 +71,9 @@ def _repair(state: ClusterState, vm: VmRecord) -> str:
     if remedies:
         return " and ".join(remedies)
     if faults.has_disk_error(state, vm):
-        return f"free space, or repair the disk and run 'blixard vm resume {vm.name}'"
+        is_stopping = vm.state is VmState.STOPPING
+        command = f"stop {vm.name} --force" if is_stopping else f"resume {vm.name}"
+        return f"free space, or repair the disk and run 'blixard vm {command}'"
     return f"remove the cause and run 'blixard vm start {vm.name}'"
 
 
