@@ -77,7 +77,7 @@ class World(SimulatedCluster):
         self.applied_index = self.digest = 0
         """`digest` is a checksum of the times and kinds of all commands."""
         self._began_at, self._state = self.loop.now, ClusterState()
-        self._tokens, self._clients = {"": ""}, dict[tuple[str, str], Client]()
+        self._tokens, self._clients = {"": "", "default": ""}, dict[tuple[str, str], Client]()
         super().__init__(root, patch)
         self.data = DataCheck(self, patch)
         self.checks: list[Check] = [*(check(self) for check in INVARIANTS), self.data]
