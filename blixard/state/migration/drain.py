@@ -142,11 +142,13 @@ def vms_needing_step(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the node's VMs that need a drain step, sorted by name.
 
     VMs that are already shutting down or being deleted need no step. The drain just waits for them.
+    The same holds for the VM of a restore drill, which the cordon cancels.
     """
     return [
         vm
         for vm in cordons.possibly_running_vms(state, node)
         if cordons.is_on(vm) and not vm.deleting
+        if not (vm.drill and state.level >= c.ACTIVITIES_LEVEL)
     ]
 
 

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+
+import pytest
+
 from tests.support.clusters.operated import OperatedCluster
 
 
@@ -30,3 +34,16 @@ async def test_a_resize_does_not_recreate_a_lost_disk(cluster: OperatedCluster) 
     await cluster.run("vm update web --disk 3MiB", code=None)
     assert cluster.vm("web").spec.disk_mib == 3
     assert not disk.exists()
+
+
+async def test_a_drain_cancels_a_drill_whose_guest_is_running(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    monkeypatch.setattr("blixard.services.backup.drill.wait_vm", lambda *_: asyncio.Future())
+    await cluster.client.drill_vm_backup("web", node="node1")
+    await cluster.until(lambda: any(vm.drill and vm.settled for vm in cluster.state.vms.values()))
+    await cluster.run("node drain node1")
+    assert (len(cluster.state.vms), len(cluster.state.drills)) == (1, 0)
