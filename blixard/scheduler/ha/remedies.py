@@ -6,6 +6,8 @@ A command is advised only if its own planner accepts it. The refusals of ``vm mi
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import BeginMigration
 from blixard.model.replicated.records import VmRecord
@@ -29,6 +31,9 @@ def plan_migration_or_advise(state: ClusterState, request: MigrationRequest) -> 
     """Like `plan_migration`, but the error for a fault of the VM's own node names a remedy."""
     vm = state.vm(request.vm)
     if vm is None or vm.moving or vm.deleting or not (fault := faults.source_fault(state, vm)):
+        if vm and vm.has_devices and vm.state is VmState.RUNNING and not request.offline:
+            # The refusal advises an offline migration, so first raise what would prevent that.
+            plan_migration(state, replace(request, offline=True, live=False))
         return plan_migration(state, request)
     if not unreachable_reason(state, vm.node):
         fault += f": {fault_remedy(state, vm)}"

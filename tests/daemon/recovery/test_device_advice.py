@@ -79,6 +79,10 @@ async def test_drain_migration_revert_and_clone(cluster: OperatedCluster) -> Non
     await cluster.run("node uncordon node1")
     await cluster.assert_runs_with("web", data)
 
+    assert "migrate web --offline" in await cluster.run("vm migrate web", code=1)
+    await cluster.run("node cordon node2")
+    assert "is cordoned" in await cluster.run("vm migrate web", code=1)
+    await cluster.run("node uncordon node2")
     await cluster.run("vm migrate web --offline")
     await cluster.assert_runs_with("web", data)
     assert guest_addresses(cluster, "web") == ["0000:02:00.0", "0000:02:00.1"]
