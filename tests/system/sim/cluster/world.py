@@ -47,6 +47,7 @@ TENANTS = ("red", "blue")
 STORE, NETWORK, DEVICE_CLASS = "nas", "back", "dongle"
 ADDRESSES = tuple(f"10.20.0.{number}" for number in (10, 11, 12))
 """So few that the VMs compete for them."""
+_EXTENSION_SECONDS_MAX = 150
 
 
 class World(SimulatedCluster):
@@ -133,7 +134,8 @@ class World(SimulatedCluster):
     async def keep_fault(self, seconds: float) -> None:
         """Return when a fault of this duration must end."""
         await wait_for_event(self.faults_ended, seconds)
-        while self.fault_keepers:
+        deadline = self.loop.now + _EXTENSION_SECONDS_MAX  # A keeper may be waiting for the repair.
+        while self.fault_keepers and self.loop.now < deadline:
             await asyncio.sleep(0.5)
 
     def fail(self, rule: str, detail: str) -> None:

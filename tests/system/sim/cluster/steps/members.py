@@ -6,6 +6,7 @@ import shutil
 from collections.abc import Iterator
 from functools import partial
 
+from blixard.hypervisor.disks.staging import Staging
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from tests.support.simulation import threads
@@ -27,6 +28,7 @@ def replace_host(actor: Actor) -> None:
         if _is_member(actor, host):
             threads.run(host.start())
             return
+        _discard_restores(actor, host)
         for directory in (host.data_dir, *world.root.glob(f"{LOCAL_POOL}/*-{host.name}")):
             shutil.rmtree(directory)
         with listed_in(world.standalone, host):
@@ -34,6 +36,13 @@ def replace_host(actor: Actor) -> None:
             eventually(world, "a host cannot join", partial(_join, actor, host))
             threads.run(host.restart_after_join())
         eventually(world, "a new node gets no vote", partial(_non_voters, actor))
+
+
+def _discard_restores(actor: Actor, host: SimulatedHost) -> None:
+    """The manual leaves to the operator what a lost node was restoring into a shared pool."""
+    volumes = {volume.uuid for volume in actor.state.volumes.values()}
+    for path in host.data_dir.glob("vms/restoring-*"):
+        Staging(path.parent, path.name.removeprefix("restoring-")).discard(volumes)
 
 
 def _is_member(actor: Actor, host: SimulatedHost) -> bool:
