@@ -63,7 +63,7 @@ def restore_in_place(actor: Actor) -> None:
     _restore_in_place(actor, live=False)
 
 
-@step(1, "RestoreVm")
+@step(2, "RestoreVm")
 def live_restore_in_place(actor: Actor) -> None:
     _restore_in_place(actor, live=True)
 
@@ -84,7 +84,7 @@ def restore_from_lost_host(actor: Actor) -> None:
         )
 
 
-@step(1, "CancelLiveCopy")
+@step(0.8, "CancelLiveCopy")
 def cancel_live_copy(actor: Actor) -> None:
     vm = actor.vm(lambda vm: vm.live_copy)
     actor.tenant(vm.owner).cancel_live_copy(vm.name, discard_writes=True)
@@ -97,7 +97,7 @@ def restore_disk(actor: Actor) -> None:
     actor.admin.restore_vm_disk(backup.name, actor.new_name("d"), backup=backup.id)
 
 
-@step(0.8, "DrillVmBackup")
+@step(1.5, "DrillVmBackup")
 def drill(actor: Actor) -> None:
     backup = _backup(actor)
     actor.admin.drill_vm_backup(backup.name, backup=backup.id, timeout_seconds=DRILL_SECONDS)

@@ -105,11 +105,11 @@ def cut_power(actor: Actor) -> None:
         threads.run(host.start())
 
 
-@step(0.5)
+@step(0.8)
 def lose_migrating_host(actor: Actor) -> None:
     """Cut the power until the migration has ended, or says that it needs the host."""
     world, vm = actor.world, actor.vm(lambda vm: vm.moving)
-    require(not world.faulty and actor.chance(0.3))
+    require(not world.faulty)
     migration = actor.state.operations[vm.moving]
     host = world[actor.pick((migration.source, migration.target))]
     if actor.chance(0.6):  # The moment before the run permit moves is too short to hit by chance.
@@ -127,20 +127,20 @@ def lose_migrating_host(actor: Actor) -> None:
         actor.did(f"{host.name} loses power during the migration of {vm.name}")
         host.cut_power()
         eventually(world, "a migration waits for a lost host", unexplained_wait)
-        actor.keep_fault(5, 25)
+        actor.keep_fault(5, 35, 35)
         threads.run(host.start())
 
 
-@step(0.25)
+@step(0.35)
 def shut_down_host(actor: Actor) -> None:
     with victim(actor, "shuts down") as host:
-        faults, is_slow = actor.world.hypervisor_faults[host.name], actor.chance(0.5)
+        faults, is_slow = actor.world.hypervisor_faults[host.name], actor.chance(0.8)
         faults.ignores_power_button = lambda uuid: is_slow
         shutdown = actor.world.loop.create_task(host.shut_down())
         threads.sleep(25 * is_slow)
         faults.ignores_power_button = lambda uuid: False
         threads.wait(shutdown)
-        actor.keep_fault(3, 30)
+        actor.keep_fault(3, 3, 30)
         threads.run(host.start())
 
 

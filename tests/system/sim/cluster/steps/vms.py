@@ -91,7 +91,7 @@ def _update(actor: Actor, **fields: object) -> None:
     actor.tenant(vm.owner).update_vm(VmSpec(name=vm.name, **fields), update_mask=list(fields))
 
 
-@step(4, "UpdateVm")
+@step(6, "UpdateVm")
 def change_address(actor: Actor) -> None:
     used = {nic.address for vm in actor.state.vms.values() for nic in vm.spec.nics}
     free = [address for address in ADDRESSES if address not in used]
