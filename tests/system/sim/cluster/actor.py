@@ -108,6 +108,8 @@ class Actor:
     def vm(self, is_suitable: Callable[[VmRecord], object] = bool) -> VmRecord:
         """Choose a VM other than the temporary VM of a drill. Busy VMs are favored."""
         vms = [vm for vm in self.state.vms.values() if not vm.drill and is_suitable(vm)]
+        if self.world.faulty and self.chance(0.7):  # Most requests to a faulty host only time out.
+            vms = [vm for vm in vms if vm.node not in self.world.faulty] or vms
         busy = self.chance(0.2) and [vm for vm in vms if activities(self.state, vm)]
         return self.pick(busy or vms, lambda vm: vm.name)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from blixard.hypervisor.host import live_disks
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.drill import DrillSchedule
+from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import PointKind
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import BackupScheduleSpec, Retention
@@ -17,7 +18,7 @@ from tests.system.sim.cluster.checks.losses import Backup
 from tests.system.sim.cluster.steps.vms import VOLUMES_MAX, has_room
 from tests.system.sim.cluster.world import TENANTS
 
-DRILL_SECONDS = 20
+DRILL_SECONDS = 5
 BACKUPS_MAX = 8
 """Each job on the store takes longer with every backup."""
 
@@ -90,6 +91,17 @@ def cancel_live_copy(actor: Actor) -> None:
     actor.tenant(vm.owner).cancel_live_copy(vm.name, discard_writes=True)
 
 
+@step(4, "CancelLiveCopy", essential=True)
+def preview_cancellation(actor: Actor) -> None:
+    """A dry run decides and applies in one state, so its conflict would recur in every attempt."""
+    vm = actor.vm(lambda vm: vm.live_copy)
+    try:
+        actor.tenant(vm.owner).cancel_live_copy(vm.name, dry_run=True)
+    except BlixardError as error:
+        if error.code is Code.CONFLICT:
+            actor.world.fail("a request can never succeed", f"CancelLiveCopy: {error}")
+
+
 @step(0.4, "RestoreVmDisk")
 def restore_disk(actor: Actor) -> None:
     require(len(actor.state.volumes) < VOLUMES_MAX)
@@ -111,7 +123,7 @@ def verify_backup(actor: Actor) -> None:
             actor.world.fail("a good backup counts as damaged", f"{backup.id}: {result.problem}")
 
 
-@step(1)
+@step(1, essential=True)
 def list_recovery_points(actor: Actor) -> None:
     """Disks that still lack data of their source must not count as a usable copy."""
     vm = actor.vm()

@@ -26,7 +26,7 @@ _OUTAGE_SECONDS = (0.5, 3, 30, 65)
 """A node counts as unreachable after 20 s, and its VMs fail over after 50 s."""
 _RELIABLE_CALLS = frozenset({"open", "observe", "observe_all", "facts", "send:waiting"})
 _WORK = (*Activity, *OperationKind)
-_WAIT_SECONDS = 20
+_WAIT_SECONDS = 60
 
 
 def _busy_hosts(actor: Actor, work: Collection[Activity | OperationKind]) -> set[str]:
@@ -51,9 +51,9 @@ def victim(actor: Actor, fault: str, *, is_only_fault: bool = False) -> Iterator
     """
     faulty, may_be_second = actor.world.faulty, actor.chance(0.1) and not is_only_fault
     require(may_be_second or not faulty)
-    awaited = partial(_busy_hosts, actor, actor.random.sample(_WORK, len(_WORK) // 5))
+    awaited = partial(_busy_hosts, actor, actor.random.sample(_WORK, 3))
     actor.wait_for(awaited, _WAIT_SECONDS)
-    require(may_be_second or not faulty)
+    require((may_be_second or not faulty) and (awaited() or actor.chance(0.3)))
     preferred = awaited() or _busy_hosts(actor, _WORK) or {actor.vm().node}
     host = actor.host(lambda host: host.name in preferred and host.name not in faulty)
     actor.did(f"{host.name} {fault}")
