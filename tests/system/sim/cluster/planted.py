@@ -25,7 +25,7 @@ def no_deadlines() -> None:
 
 
 def hasty_drain() -> None:
-    """A drain counts a running migration as done, and skips its final check."""
+    """A drain counts a running migration as done, and skips its checks for remaining VMs."""
 
     def refresh(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
         if step.state is StepState.RUNNING:
@@ -33,6 +33,7 @@ def hasty_drain() -> None:
         return steps.refresh_step(state, operation, step)
 
     patch.object(plan, "refresh_step", refresh).start()
+    patch.object(plan, "late_arrival_steps", lambda *_: []).start()
     for module in (plan, drain):
         patch.object(module, "remaining_vms", lambda *_: []).start()
 

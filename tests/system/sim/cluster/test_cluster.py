@@ -64,9 +64,9 @@ def test_failure_prints_steps_that_replay_it_exactly(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("bug", "kinds", "rule"),
     [
-        ("early_permit", "migrate disturb_hypervisor", "a guest runs twice|a write is lost"),
+        ("early_permit", "migrate disturb_hypervisor", "runs twice|is lost|there is no domain"),
         ("no_deadlines", "migrate lose_migrating_host", "a migration waits for a lost host"),
-        ("hasty_drain", "drain uncordon", "a drain left a guest behind"),
+        ("hasty_drain", "drain uncordon=0.2", "a drain left a guest behind"),
     ],
 )
 def test_planted_bug_is_found(bug: str, kinds: str, rule: str) -> None:

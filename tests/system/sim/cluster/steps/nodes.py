@@ -6,6 +6,7 @@ from blixard.model.operation import Unmovable
 from blixard.model.requests import Returning
 from blixard.model.vm import WaitCondition
 from blixard.state.liveness import unreachable_since
+from blixard.state.migration.drain import active_batch
 from tests.system.sim.cluster.actor import Actor, require, step
 
 
@@ -78,6 +79,7 @@ def cordon(actor: Actor) -> None:
 @step(3, "UncordonNode", "ReturnVms", essential=True)
 def uncordon(actor: Actor) -> None:
     node = actor.pick(actor.state.cordons)
+    require(not active_batch(actor.state) or actor.chance(0.15))  # Let most drains complete.
     if actor.chance(0.7):
         actor.admin.uncordon_node(node)
     else:
