@@ -42,7 +42,12 @@ def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
             note = " (the guest sees a restored volume under its new name)"
         if "" in damaged:
             commands += _unprotected(state, vm, (), f"{restore} --replace --keep-volumes")
-    return f"if the VM has a backup, {_run(commands)}{note}"
+    return f"if the VM has a backup, {cordon_wait(state, vm)}{_run(commands)}{note}"
+
+
+def cordon_wait(state: ClusterState, vm: VmRecord) -> str:
+    """Return the words that precede a restore in place, which a cordoned node refuses, or ''."""
+    return f"wait until node {vm.node} is uncordoned, then " if vm.node in state.cordons else ""
 
 
 def lost_host_advice(state: ClusterState, vm: VmRecord) -> str:

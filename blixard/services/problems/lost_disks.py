@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.recovery_point import PointKind, best_point
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.backup.restore_advice import cordon_wait
 from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.services.problems import vm_remedies
 from blixard.services.problems.facts import Facts
@@ -58,11 +59,11 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)
     if advice := return_advice(facts.state, vm):
-        alternative = "" if vm.has_copy else f". Alternatively, {_restore_advice(vm)}"
+        alternative = "" if vm.has_copy else f". Alternatively, {_restore_advice(facts, vm)}"
         return facts.privileged(advice + alternative)
     if vm.has_copy:
         return vm_remedies.for_damaged_disk(facts, vm)
-    remedy = _restore_advice(vm)
+    remedy = _restore_advice(facts, vm)
     if last_resort := vm_remedies.last_resort(facts, vm):
         return remedy + last_resort
     if best is not None and _has_lost_disks(facts, vm, best.id):
@@ -79,7 +80,7 @@ def _has_lost_disks(facts: Facts, vm: VmRecord, old_disk: str) -> bool:
     return any(name in kept for name in lost_disks(vm))
 
 
-def _restore_advice(vm: VmRecord) -> str:
+def _restore_advice(facts: Facts, vm: VmRecord) -> str:
     lost, restore = lost_disks(vm), f"blixard vm backup restore {vm.name} --replace"
     commands = [restore]
     if len(lost) <= len(vm.spec.disks):
@@ -89,7 +90,8 @@ def _restore_advice(vm: VmRecord) -> str:
             else f"{restore} --keep-volumes"
             for name in reversed(lost)
         ]
-    return "if the VM has a backup, run " + " and ".join(f"'{line}'" for line in commands)
+    quoted = " and ".join(f"'{line}'" for line in commands)
+    return f"if the VM has a backup, {cordon_wait(facts.state, vm)}run {quoted}"
 
 
 def unavailable_images(facts: Facts, vm: VmRecord) -> list[str]:

@@ -100,7 +100,7 @@ def cancellation_condition(state: ClusterState, vm: VmRecord) -> str:
     volumes = filter(None, map(state.volumes.get, vm.live_copy.volumes))
     if vm.spec.deletion_protection or any(volume.deletion_protection for volume in volumes):
         return ", once deletion protection is off"
-    return ""
+    return ", once the waiting clones are deleted" if pending_clones(state, vm) else ""
 
 
 def _live_copy(state: ClusterState, vm: VmRecord, action: Action) -> str:

@@ -347,6 +347,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_disk_lost", "vm/web", "'blixard vm recover web'", [lose_root_disk]),
     ("vm_disk_lost", "vm/web", "bring back n2", [lose_root_disk, lose("n2")]),
     ("vm_disk_lost", "vm/web", "restore web --replace'", [lose_root_disk, NO_REPLICA]),
+    ("vm_disk_lost", "vm/web", "n1 is uncordoned", [lose_root_disk, NO_REPLICA, cordon("n1")]),
     ("vm_disk_lost", "vm/web", "--keep-volumes",
      [lose_root_disk, NO_REPLICA, add_unreplicated_volume]),
     ("vm_disk_lost", "vm/web", "n2 has a domain", [lose_root_disk, misplace_guest]),

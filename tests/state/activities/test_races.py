@@ -52,8 +52,10 @@ def test_a_clone_is_planned_again_if_its_source_has_grown(disk: str) -> None:
         check_source(state, clone)
 
 
-def test_the_advice_to_cancel_a_live_copy_names_deletion_protection() -> None:
+def test_the_advice_to_cancel_a_live_copy_names_its_conditions() -> None:
     cluster = Situation(Activity.LIVE_COPY)
     assert blocker(cluster.state, cluster.vm(), Action.TRANSFER).endswith("would discard")
     cluster.edit(spec=replace(cluster.vm().spec, deletion_protection=True))
     assert blocker(cluster.state, cluster.vm(), Action.TRANSFER).endswith("protection is off")
+    cluster = Situation(Activity.LIVE_COPY, Activity.CLONE_SOURCE)
+    assert blocker(cluster.state, cluster.vm(), Action.DELETE).endswith("clones are deleted")

@@ -17,7 +17,7 @@ from tests.system.sim.cluster.steps.backups import stored_backups
 _TRANSIENT_CODES = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CONFLICT})
 _NEEDS_A_REAL_HOST = re.compile(r"'blixard (doctor|support|vm console)")
 _NEEDS_A_REPAIR_FIRST = re.compile(
-    r"remove the cause(, then| and)|stop or migrate other VMs|protection is off"
+    r"remove the cause(, then| and)|stop or migrate other VMs|is uncordoned|, once "
 )
 _LACKS_ARGUMENTS = re.compile(r"'blixard (vm purge|vm recover|[^']* [A-Z]+)'")
 _ROUTINE = re.compile(r"'blixard [^']* (show|restart) ")
@@ -72,6 +72,8 @@ def _follow(actor: Actor, advice: str, current_advice: Callable[[], str]) -> Non
         # The work of an earlier step may have changed the state since the advice was given.
         threads.sleep(_STABLE_SECONDS)
         require(current_advice() == advice)
+        # No advice can allow for a fault that the cluster has not noticed yet.
+        require(all(unreachable_since(actor.state, node) for node in actor.world.faulty))
         if (refusal := _run(actor, line)) and current_advice() == advice:
             actor.world.fail("an advised command is refused", f"{advice}\n{line}\n{refusal}")
         require(not refusal)
