@@ -187,6 +187,7 @@ def prepare_from_backup(
             secrets.randbelow(MEMBER_ID_MAX) + 1 if local_member is None else local_member.id
         )
         identity = Identity(cluster_id=state.cluster_id, node_id=member_id, incarnation=0)
+    data_dir.mkdir(mode=0o711, parents=True, exist_ok=True)  # if the daemon has never run here
     audit_log = _open_audit_log(settings)
     return _prepare(
         settings, audit_log, "restore", identity, now_ms=now_ms, last_entry=last_entry, state=state

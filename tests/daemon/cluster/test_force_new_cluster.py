@@ -154,7 +154,6 @@ async def test_state_backup_is_restored_with_and_without_an_existing_log(
     file = tmp_path / "state.backup"
     file.write_bytes(pack(state))
     new = tmp_path / "new"
-    new.mkdir()
     for root, number in ((new, 1), (survivor, 1)):
         capsys.readouterr()
         assert run_recovery(settings(root), file, yes=True) == 0
