@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import time
 from collections.abc import Mapping
 from http import HTTPStatus
@@ -76,10 +77,15 @@ def _counters(cluster: Cluster) -> Figures:
     pids = cluster.pids().values()
     return {
         "cpu_seconds": sum(usage(pid).cpu_seconds for pid in pids),
-        "written_bytes": sum(map(_written_bytes, pids)),
+        "written_bytes": _written_bytes(cluster.daemons["n1"].data_dir),
     }
 
 
-def _written_bytes(pid: int) -> int:
-    counters = dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())
-    return int(counters["write_bytes"])
+def _written_bytes(directory: Path) -> int:
+    """Return the writes of the directory's block device, or 0 if it has none.
+
+    The counter of a process is unusable: it adds a whole folio, up to megabytes, for a small write.
+    """
+    device = directory.stat().st_dev
+    counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(counters.read_text().split()[6]) * 512 if counters.exists() else 0
