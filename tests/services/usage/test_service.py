@@ -203,3 +203,18 @@ async def test_metrics_have_the_io_limits_that_are_set(busy: InProcessNode) -> N
     remove = r.UpdateVmRequest(spec=VmSpec(name="small"), update_mask=("disk_limit_iops",))
     await busy.call("VmService/UpdateVm", remove)
     assert await limits() == rates
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_unwritten_samples_reach_the_history(busy: InProcessNode, restarts: bool) -> None:
+    async def count_samples() -> int:
+        usage, uuids = busy.runtime.node_ctx.usage, list(busy.state.vms)
+        histories = [await usage.read_history(uuid, r.UsageRange.HOUR) for uuid in uuids]
+        return sum(sum(history.sample_counts) for history in histories)
+
+    before = await count_samples()
+    await busy.runtime.node_ctx.usage.sample()
+    if restarts:
+        await busy.stop()
+        await busy.start()
+    assert await count_samples() == before + 3
