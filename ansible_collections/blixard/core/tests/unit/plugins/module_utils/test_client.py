@@ -190,8 +190,9 @@ def test_a_socket_that_vanished_is_waited_for(api, short_dir):
     servers = []
 
     def come_back():
-        servers.append(unix_server(path))
+        servers.append(unix_server(path + ".new"))
         servers[0].script(LIST, reply({"vms": ["back"]}))
+        os.rename(path + ".new", path)  # The client must not connect before the reply is scripted.
 
     timer = threading.Timer(0.2, come_back)
     timer.start()
