@@ -53,6 +53,8 @@ CURRENT, LEGACY = "current network", "network of version 0.6.0"
 @pytest.fixture
 def interface(connect: Any, request: pytest.FixtureRequest) -> Iterator[str]:
     """A veth interface on a network. A running network keeps its definition across an upgrade."""
+    # A legacy network gets no reservation for an address that an earlier test has left leased.
+    dhcp.remove_files(TABLE.nat_name, TABLE.nat_name)
     file = hosts_file(TABLE.nat_name)
     xml = nat_xml(TABLE, OWNER, str(file))
     if getattr(request, "param", CURRENT) == LEGACY:
@@ -98,7 +100,8 @@ def test_hosts_file_is_created_on_a_host_that_never_had_a_network(
     assert (file.read_text(), file.parent.stat().st_mode & 0o777) == ("", 0o755)
 
 
-@pytest.mark.parametrize("interface", [CURRENT, LEGACY], indirect=True)
+# LEGACY is first, because dnsmasq can still record a lease after its network has been destroyed.
+@pytest.mark.parametrize("interface", [LEGACY, CURRENT], indirect=True)
 def test_clones_with_one_machine_id_have_their_own_addresses(connect: Any, interface: str) -> None:
     update_reservations(connect, TABLE.nat_name, OWNER, {A: X, B: Y})
     wait_for_lease(lease_as_clone, interface, A, X)
