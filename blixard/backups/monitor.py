@@ -18,7 +18,7 @@ CHECK_SECONDS = 300.0
 RECHECK_SECONDS = 30.0
 """The interval while a store needs attention, so that its problem clears soon after the repair."""
 FUTURE_MS = 86_400_000
-"""A date that is less far ahead passes by itself, and needs no operator."""
+"""The minimum lead of a reported backup date. The clock reaches a nearer date within a day."""
 
 
 class StoreMonitor:
