@@ -18,7 +18,7 @@
         user_data:
           runcmd: [systemctl start qemu-guest-agent]
         state: started
-        wait_for: [agent, address]
+        wait_for: [cloud_init, address]
         wait_timeout: 1200
       register: web1
 

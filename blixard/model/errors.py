@@ -56,6 +56,7 @@ class Reason(StrEnum):
     EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
     CHANGE_FAILED = "change_failed"  # the change is saved, but the node has failed to apply it
+    CLOUD_INIT_FAILED = "cloud_init_failed"  # cloud-init has finished with errors in the guest
     DEVICE_NOT_RELEASED = "device_not_released"  # the guest still holds a removed device
     DISK_LOCKED = "disk_locked"  # another host or process may still write to the disk
     DISK_LOST = "disk_lost"  # a disk that has existed is missing from its storage

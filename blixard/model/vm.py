@@ -63,6 +63,9 @@ class DesiredState(StrEnum):
     RESTARTED = "restarted"  # running after a new start; the only state that is not idempotent
 
 
+CLOUD_INIT_WAIT_LEVEL = 22
+
+
 class WaitCondition(StrEnum):
     """What WaitVm can wait for."""
 
@@ -79,6 +82,7 @@ class WaitCondition(StrEnum):
     DISKS_MOVED = "disks_moved"
     APPLIED = "applied"  # no change is pending
     COPIED = "copied"  # no live restore or live import is in progress
+    CLOUD_INIT = "cloud_init"  # cloud-init has finished in the current boot
 
 
 class Firmware(StrEnum):

@@ -99,7 +99,7 @@ class CallAuthorizer:
                 raise BlixardError(error.code, message, field="host_is_off") from error
         if isinstance(call.request, DrillVmBackupRequest) and call.request.command:
             check(state, principal, policy.Permission.VM_EXEC, resources, _EXEC_METHOD)
-        if isinstance(call.request, r.WaitVmRequest) and call.request.console_text:
+        if isinstance(call.request, r.WaitVmRequest) and call.request.reads_console:
             # The reply quotes the matching line, and even a bare match would reveal the log.
             check(state, principal, policy.Permission.CONSOLE_READ, resources, _CONSOLE_METHOD)
         if uses_node_ssh_key(call.request):

@@ -289,7 +289,7 @@ class Router:
 
 def _call_destination(call: Call) -> Routing:
     """Return where to run a call. WaitVm needs the VM's node only to read the console log."""
-    if isinstance(call.request, r.WaitVmRequest) and not call.request.console_text:
+    if isinstance(call.request, r.WaitVmRequest) and not call.request.reads_console:
         return Routing.HERE
     return call.method.where
 

@@ -324,10 +324,11 @@ async def wait_(
     A condition is a power state, an IP address, a connected guest agent, a text in the serial log,
     or the VM's deletion. After a change, 'updated' waits for the VM's node, 'disks_moved' for moves
     to another pool, and 'applied' for all pending changes, including those that need a restart.
-    'copied' waits for the end of a live restore or a live import.
+    'copied' waits for the end of a live restore or a live import. 'cloud_init' waits until
+    cloud-init has finished, and fails with its errors.
 
     Examples:
-        blixard vm wait web1 --for agent --timeout 10m
+        blixard vm wait web1 --for cloud_init --timeout 10m
         blixard vm wait web1 --console-text login:
     """
     session.vm = name
@@ -346,6 +347,8 @@ async def wait_(
     line = vm_line(reply.vm) if reply.vm else f"{name} is absent"
     if WaitCondition.AGENT in conditions:
         line += ", and its guest agent is connected"
+    if WaitCondition.CLOUD_INIT in conditions:
+        line += ", and cloud-init has finished"
     session.show_result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)
 
 

@@ -14,6 +14,7 @@ import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from typing import NamedTuple
 
+from blixard.cloud_init.result import RESULT_PATH
 from blixard.hypervisor.contract.agent import (
     OUTPUT_BYTES_MAX,
     GuestCommand,
@@ -29,6 +30,7 @@ ENVIRONMENT = {"PATH": "/usr/bin:/bin", "HOME": "/root"}
 READ_BYTES = 64 * 1024
 
 _DIRECTORIES = {"/", "/bin", "/dev", "/etc", "/root", "/tmp", "/usr", "/var"}  # noqa: S108
+_DIRECTORIES.add(posixpath.dirname(RESULT_PATH))
 _SPECIAL = {"/dev/null", "/dev/zero"}
 
 
@@ -37,6 +39,10 @@ class _File(NamedTuple):
     mode: int
     kind: bytes = tarfile.REGTYPE
     link: str = ""
+
+
+_BOOT_FILES = {RESULT_PATH: _File(b'{"v1": {"errors": []}}', 0o644)}
+"""What a guest has written by the time its agent answers."""
 
 
 class FakeAgents:
@@ -117,7 +123,7 @@ class FakeAgents:
             )
         if path in _SPECIAL:
             raise _path_error(path, name, "is not a regular file")
-        file = self._files.get(uuid, {}).get(path)
+        file = self._files.get(uuid, {}).get(path) or _BOOT_FILES.get(path)
         if file is None:
             raise _path_error(path, name, "does not exist", Code.NOT_FOUND)
         yield GuestFile(size_bytes=len(file.content), mode=file.mode)

@@ -187,6 +187,11 @@ class WaitVmRequest(Value, frozen=True):
     console_text: str = ""
     timeout_seconds: float = 0.0
 
+    @property
+    def reads_console(self) -> bool:
+        """Whether the wait reads the serial log, which is on the VM's node."""
+        return bool(self.console_text) or WaitCondition.CLOUD_INIT in self.conditions
+
 
 class WaitVmReply(Value, frozen=True):
     vm: Vm | None = None

@@ -36,7 +36,7 @@ from blixard.model.restore_pause import INCARNATIONS_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.tenant import OWNERSHIP_LEVEL
-from blixard.model.vm import VmSpec, WaitCondition
+from blixard.model.vm import CLOUD_INIT_WAIT_LEVEL, VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.services.base.revisions import REVISIONS_LEVEL
@@ -103,6 +103,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield "selector", OWNERSHIP_LEVEL
     if WaitCondition.COPIED in getattr(request, "conditions", ()):
         yield "conditions", LIVE_COPY_LEVEL
+    if WaitCondition.CLOUD_INIT in getattr(request, "conditions", ()):
+        yield "conditions", CLOUD_INIT_WAIT_LEVEL
     if isinstance(request, r.SetMemberRoleRequest) and request.dry_run:
         yield "dry_run", ROLE_DRY_RUN_LEVEL
     rules = getattr(request, "rules", None)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack, aclosing, suppress
 from pathlib import Path
 
 from blixard.aiokit.tasks import cancel_and_wait_all, spawn
@@ -17,7 +17,9 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
 from blixard.scheduler.migration.clone_placement import waiting_message
 from blixard.services.base.node_context import NodeContext
+from blixard.services.guest import cloud_init
 from blixard.services.guest.console import LineSearch, watch_directory
+from blixard.services.guest.console_log import LogReader
 from blixard.services.views import pending_changes
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -32,10 +34,14 @@ _CHANGES: Mapping[WaitCondition, Callable[[VmRecord, ClusterState], Iterable[Pen
     _W.APPLIED: pending_changes.all_changes,
 }
 """The conditions that concern pending changes, each with the changes that it covers."""
+_GUEST_OUTPUT = frozenset({_W.CONSOLE, _W.CLOUD_INIT})
+"""The conditions that the VM's record does not show, and that `_Waiter` checks."""
+_FIRST_CHECK_SECONDS = 5.0
+"""The time for which even a wait with a shorter timeout awaits the guest agent's first answer."""
 
 
 def unmet_conditions(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
-    """Return the names of the conditions that a VM does not meet. `_Waiter` checks CONSOLE.
+    """Return the names of the conditions that a VM does not meet, except `_GUEST_OUTPUT`.
 
     :raises BlixardError: FAILED_PRECONDITION if the VM has failed and cannot meet the conditions.
     """
@@ -64,10 +70,9 @@ def _cannot_be_met(record: VmRecord, conditions: Iterable[WaitCondition]) -> boo
     """Return whether a failed VM cannot meet the conditions without intervention."""
     if record.deleting:
         return False
-    wants_on = {_W.RUNNING, _W.ADDRESS, _W.CONSOLE, _W.DEFINED, _W.PAUSED, _W.AGENT} & set(
-        conditions
-    )
-    return bool(wants_on) or (_W.STOPPED in conditions and record.power is Power.STOPPED)
+    wants_on = {_W.RUNNING, _W.ADDRESS, _W.DEFINED, _W.PAUSED, _W.AGENT, *_GUEST_OUTPUT}
+    wants_off = _W.STOPPED in conditions and record.power is Power.STOPPED
+    return wants_off or not wants_on.isdisjoint(conditions)
 
 
 def _is_met(record: VmRecord, condition: WaitCondition) -> bool:
@@ -87,7 +92,7 @@ def _is_met(record: VmRecord, condition: WaitCondition) -> bool:
         return state is VmState.RUNNING and record.report.agent_connected is True
     if condition is _W.COPIED:
         return not record.live_copy
-    return not record.detaching if condition is _W.DETACHED else condition is _W.CONSOLE
+    return not record.detaching if condition is _W.DETACHED else condition in _GUEST_OUTPUT
 
 
 async def wait_vm(node_ctx: NodeContext, request: r.WaitVmRequest) -> r.WaitVmReply:
@@ -100,8 +105,11 @@ async def wait_vm(node_ctx: NodeContext, request: r.WaitVmRequest) -> r.WaitVmRe
     started = time.monotonic()
     waiter = _Waiter(node_ctx, request)
     try:
-        if not await waiter.check_conditions():
-            async with asyncio.timeout(request.timeout_seconds):
+        deadline = asyncio.get_running_loop().time() + request.timeout_seconds
+        async with asyncio.timeout(max(request.timeout_seconds, _FIRST_CHECK_SECONDS)):
+            is_met = await waiter.check_conditions()
+        if not is_met:
+            async with asyncio.timeout_at(deadline):
                 await waiter.run()
     except TimeoutError as error:
         raise BlixardError(
@@ -125,17 +133,20 @@ class _Waiter:
         self._conditions = [c for c in request.conditions if c not in _CHANGES]
         self._change_conditions = [c for c in request.conditions if c in _CHANGES]
         self._text = request.console_text
+        self._reads_console = request.reads_console
         self.record = node_ctx.state.vm(request.name)
         self._uuid = "" if self.record is None else self.record.uuid
         self._search: LineSearch | None = None
+        self._cloud_init: cloud_init.CloudInitWatch | None = None
         self._boot = (-1, 0)
-        self._unmet: tuple[str, ...] = ()
+        self._unmet = tuple(condition.value for condition in request.conditions)
         self.line = ""
 
     async def run(self) -> None:
         """Check after each change until all conditions are met."""
-        watched = self._node_ctx.vm_directory(self._uuid) if self._text else None
-        async with aclosing(_watch_changes(self._node_ctx, watched)) as changes:
+        watched = self._node_ctx.vm_directory(self._uuid) if self._reads_console else None
+        interval = cloud_init.POLL_SECONDS if _W.CLOUD_INIT in self._conditions else None
+        async with aclosing(_watch_changes(self._node_ctx, watched, interval)) as changes:
             async for _ in changes:
                 if await self.check_conditions():
                     return
@@ -154,13 +165,19 @@ class _Waiter:
             raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {problem}", field="name")
         if self._conditions:  # A wait for pending changes outlasts an outage of the node.
             self._check_node_reachable(self.record)
-        self._unmet = unmet_conditions(self.record, self._conditions)
+        unmet = list(unmet_conditions(self.record, self._conditions))
         for condition in self._change_conditions:
             if awaited := _awaited_changes(self.record, self._node_ctx.state, condition):
-                self._unmet = (*self._unmet, f"{condition.value} ({'; '.join(awaited)})")
-        if self._text and not await self._find_text(self.record):
-            self._unmet = (*self._unmet, f"console text {self._text!r}")
-        return not self._unmet
+                unmet.append(f"{condition.value} ({'; '.join(awaited)})")
+        has_output = self._reads_console and await self._follow_boot(self.record)
+        if self._text and not (has_output and await self._find_text()):
+            unmet.append(f"console text {self._text!r}")
+        if _W.CLOUD_INIT in self._conditions and not (
+            has_output and self._cloud_init and await self._cloud_init.has_finished(self.record)
+        ):
+            unmet.append(_W.CLOUD_INIT.value)
+        self._unmet = tuple(unmet)
+        return not unmet
 
     def _check_node_reachable(self, record: VmRecord) -> None:
         """Raise if the VM's node is unreachable.
@@ -186,7 +203,8 @@ class _Waiter:
             field="node",
         )
 
-    async def _find_text(self, record: VmRecord) -> bool:
+    async def _follow_boot(self, record: VmRecord) -> bool:
+        """Point the readers at the guest's latest start. Return False while a start is pending."""
         if record.node != self._node_ctx.node:
             message = f"VM {record.name} and its console log migrated to {record.node}: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
@@ -195,17 +213,24 @@ class _Waiter:
         log = self._node_ctx.console_log(record.uuid)
         offset = record.report.console_offset
         boot = (offset, await asyncio.to_thread(boot_inode, log, offset))
-        if self._search is None or self._boot != boot:
+        if self._boot != boot:
             await self.close()
             self._boot, self.line = boot, ""
-            self._search = LineSearch(log, self._text, *boot)
+            if self._text:
+                self._search = LineSearch(log, self._text, *boot)
+            if _W.CLOUD_INIT in self._conditions:
+                self._cloud_init = cloud_init.CloudInitWatch(self._node_ctx, LogReader(log, *boot))
+        return True
+
+    async def _find_text(self) -> bool:
+        assert self._search is not None
         self.line = self.line or await asyncio.to_thread(self._search.find_line)
         return bool(self.line)
 
     async def close(self) -> None:
         """Close the console log."""
-        if self._search is not None:
-            await asyncio.to_thread(self._search.close)
+        for reader in filter(None, (self._search, self._cloud_init)):
+            await asyncio.to_thread(reader.close)
 
     def timeout_message(self, seconds: float) -> str:
         """Return the error message for a timeout."""
@@ -220,9 +245,12 @@ class _Waiter:
 
 
 async def _watch_changes(
-    node_ctx: NodeContext, directory: Path | None
+    node_ctx: NodeContext, directory: Path | None, interval_seconds: float | None
 ) -> AsyncGenerator[None, None]:
-    """Yield immediately, and then after each change to the state or to a file in `directory`."""
+    """Yield immediately, and then after each change to the state or to a file in `directory`.
+
+    With `interval_seconds`, also yield after that time without a change.
+    """
     wake = asyncio.Event()
     failures: list[BaseException] = []
 
@@ -252,7 +280,9 @@ async def _watch_changes(
                 tasks.append(spawn(watcher, name="wait: console", on_failure=on_failure))
                 directory = None
             yield
-            await wake.wait()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(interval_seconds):
+                    await wake.wait()
             wake.clear()
         raise failures[0]
     finally:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 
-GUEST_CONDITIONS = frozenset({"address", "agent", "console", "stopped"})
+GUEST_CONDITIONS = frozenset({"address", "agent", "cloud_init", "console", "stopped"})
 """The conditions that depend on the guest's software, so that its console can explain a timeout."""
 READ_SECONDS = 10
 TAIL_BYTES = 8192

@@ -57,10 +57,10 @@ _CHANGE_CONDITIONS = ("updated", "disks_moved", "applied")
 
 EXCLUDED_CONDITIONS = {
     "started": ("stopped", "absent", "paused"),
-    "stopped": ("running", "absent", "address", "paused", "agent"),
+    "stopped": ("running", "absent", "address", "paused", "agent", "cloud_init"),
     "present": ("absent",),
-    "absent": ("running", "stopped", "defined", "address", "console", "paused", "agent", "detached", *_CHANGE_CONDITIONS),
-    "paused": ("running", "stopped", "absent", "address", "agent"),
+    "absent": ("running", "stopped", "defined", "address", "console", "paused", "agent", "detached", "cloud_init", *_CHANGE_CONDITIONS),
+    "paused": ("running", "stopped", "absent", "address", "agent", "cloud_init"),
     "restarted": ("stopped", "absent", "paused"),
 }
 """State -> conditions that it excludes, so that waiting for them could only time out."""

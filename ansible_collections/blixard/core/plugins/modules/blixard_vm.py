@@ -270,10 +270,13 @@ options:
         V(disks_moved) means that all disks are in their requested pools. V(applied) means that no
         change is pending, not even for a restart or an unreachable node. Added in version 0.14.0.
       - V(copied) means that no live restore or live import is in progress. Added in version 0.17.0.
+      - V(cloud_init) means that cloud-init has finished in the guest's current boot. The task fails with
+        cloud-init's errors, such as a failed C(runcmd). The condition needs no guest agent, but the
+        permission to read the console. Added in version 0.18.0.
     type: list
     elements: str
     choices: [running, stopped, defined, absent, address, console, paused, agent, detached, updated, disks_moved,
-              applied, copied]
+              applied, copied, cloud_init]
   wait_for_console:
     description:
       - Literal text to wait for on the serial console since the VM's last start.
