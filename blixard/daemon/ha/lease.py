@@ -31,9 +31,12 @@ def make_lease_loop(
     settings, run_dir = node.settings, Path(node.settings.node.run_dir)
     device, is_fake = settings.ha.watchdog, settings.vm.backend == "fake"
     if is_fake:
-        from blixard.hypervisor.fake.guard import SimulatedGuard  # noqa: PLC0415 - not on real hosts
+        from blixard.hypervisor.fake import guard, store  # noqa: PLC0415 - not on real hosts
 
-        files: GuardFiles = SimulatedGuard(run_dir, host.boot_id(), boottime)
+        domains = Path(settings.node.data_dir) / "fake"
+        files: GuardFiles = guard.SimulatedGuard(
+            run_dir, host.boot_id(), boottime, store.FakeStore(domains).is_active
+        )
     else:
         files = GuardFiles(run_dir, host.boot_id())
     ports = LeasePorts(

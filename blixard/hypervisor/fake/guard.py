@@ -18,9 +18,10 @@ from blixard.guard.service import Guard
 
 
 class SimulatedProcesses:
-    """Gives every guest one process, which reacts to signals at once."""
+    """Gives every active guest one process, which reacts to signals at once."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_active: Callable[[str], bool]) -> None:
+        self._is_active = is_active
         self._stopped: set[str] = set()
         self._killed: set[str] = set()
 
@@ -31,7 +32,7 @@ class SimulatedProcesses:
         return [
             GuestProcess(uuid, 0, 0, self._state(uuid))
             for uuid in uuids
-            if uuid not in self._killed and uuid != UNIDENTIFIED
+            if uuid not in self._killed and uuid != UNIDENTIFIED and self._is_active(uuid)
         ]
 
     def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:
@@ -74,10 +75,16 @@ class SimulatedWatchdog:
 class SimulatedGuard(GuardFiles):
     """The guard's message files. Writing instructions or reading the status runs the guard."""
 
-    def __init__(self, run_dir: Path, boot_id: str, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        run_dir: Path,
+        boot_id: str,
+        clock: Callable[[], float],
+        is_active: Callable[[str], bool],
+    ) -> None:
         super().__init__(run_dir, boot_id)
         files = GuardFiles(run_dir, boot_id)
-        self._guard = Guard(files, SimulatedProcesses(), SimulatedWatchdog(), clock)
+        self._guard = Guard(files, SimulatedProcesses(is_active), SimulatedWatchdog(), clock)
 
     def write_instructions(self, instructions: Instructions) -> None:
         # Enforce the old instructions first. If the lease expired while the daemon was stalled, a

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.model.errors import BlixardError, Code
 
@@ -51,6 +51,13 @@ class FakeStore:
             files = sorted(self._root.glob("*" + _SUFFIX))
             records = [_decode(file) for file in files]
         return {record.domain.uuid: record for record in records}
+
+    def is_active(self, uuid: str) -> bool:
+        """Return whether a domain exists, and would have a process on a real host."""
+        try:
+            return _decode(self._path(uuid)).state in ACTIVE_STATES
+        except FileNotFoundError:
+            return False
 
     def save(self, record: DomainRecord) -> None:
         """Replace a domain's record atomically. The file is private because it holds user-data."""

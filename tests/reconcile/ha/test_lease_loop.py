@@ -59,7 +59,9 @@ class Node:
         self.boot("boot-1")
 
     def boot(self, boot_id: str) -> None:
-        self.guard = ControlledGuard(self._run_dir, boot_id, asyncio.get_running_loop().time)
+        self.guard = ControlledGuard(
+            self._run_dir, boot_id, asyncio.get_running_loop().time, lambda uuid: True
+        )
         self.start()
 
     def start(self, **more_ports: Any) -> None:
