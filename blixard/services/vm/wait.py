@@ -118,7 +118,7 @@ async def wait_vm(node_ctx: NodeContext, request: r.WaitVmRequest) -> r.WaitVmRe
     finally:
         await waiter.close()
     return r.WaitVmReply(
-        vm=None if waiter.record is None else views.vm(waiter.record, node_ctx.state),
+        vm=None if waiter.record is None else views.vm(waiter.record, waiter.state),
         console_line=waiter.line,
         waited_ms=int((time.monotonic() - started) * 1000),
     )
@@ -134,7 +134,9 @@ class _Waiter:
         self._change_conditions = [c for c in request.conditions if c in _CHANGES]
         self._text = request.console_text
         self._reads_console = request.reads_console
-        self.record = node_ctx.state.vm(request.name)
+        self.state = node_ctx.state
+        """The state that contains `record`. A later state may lack the record's volumes."""
+        self.record = self.state.vm(request.name)
         self._uuid = "" if self.record is None else self.record.uuid
         self._search: LineSearch | None = None
         self._cloud_init: cloud_init.CloudInitWatch | None = None
@@ -156,8 +158,9 @@ class _Waiter:
 
         :raises BlixardError: if they never will be.
         """
+        self.state = self._node_ctx.state
         # Look up by UUID, because a new VM with the same name is a different VM.
-        self.record = self._node_ctx.state.vms.get(self._uuid)
+        self.record = self.state.vms.get(self._uuid)
         if self.record is None:
             if set(self._conditions) == {_W.ABSENT}:
                 return True
