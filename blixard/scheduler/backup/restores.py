@@ -190,6 +190,17 @@ def identity_warnings(old: Sequence[NicSpec], new: Sequence[NicSpec]) -> tuple[s
     return (warning,) if lost else ()
 
 
+def address_warnings(saved: Sequence[NicSpec], restored: Sequence[NicSpec]) -> tuple[str, ...]:
+    """Warn about each interface whose address after a restore in place is not the backup's."""
+    addresses = {nic.mac: nic.address for nic in saved}
+    return tuple(
+        f"interface {nic.mac} has the address {nic.address}, not the backup's {earlier}: "
+        "reconfigure the guest if it has stored its address"
+        for nic in restored
+        if (earlier := addresses.get(nic.mac)) and nic.address and nic.address != earlier
+    )
+
+
 def _adapt_nics(
     backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *, keep_identity: bool
 ) -> tuple[NicSpec, ...]:

@@ -167,6 +167,7 @@ class RestorePlan:
         if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
             self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if old is not None:
+            self.warnings += restores.address_warnings(self.spec.nics, spec.nics)
             self.warnings += vm_change_warnings(state, old, replace(old, spec=spec))
         if old is not None and fenced_vm is None:
             self.warnings += restores.survivor_warnings(old, names)

@@ -6,6 +6,8 @@ import asyncio
 
 import pytest
 
+from blixard.model.replicated.members import MemberRole
+from blixard.model.vm import NicSpec, VmSpec, WaitCondition
 from tests.support.clusters.operated import OperatedCluster
 
 
@@ -47,3 +49,37 @@ async def test_a_drain_cancels_a_drill_whose_guest_is_running(
     await cluster.until(lambda: any(vm.drill and vm.settled for vm in cluster.state.vms.values()))
     await cluster.run("node drain node1")
     assert (len(cluster.state.vms), len(cluster.state.drills)) == (1, 0)
+
+
+async def test_a_restore_in_place_warns_about_a_changed_address(cluster: OperatedCluster) -> None:
+    async def set_address(address: str) -> None:
+        nics = (NicSpec(network="back", address=address),)
+        await cluster.client.update_vm(VmSpec(name="web", nics=nics), update_mask=["nics"])
+
+    await cluster.run("network create back --subnet 10.20.0.0/24")
+    await cluster.add_vm("web")
+    await cluster.run("vm stop web --force")
+    await set_address("10.20.0.10")
+    await cluster.run("vm backup create web")
+    assert "address" not in await cluster.run("vm backup restore web --replace --dry-run")
+    await set_address("10.20.0.11")
+    output = await cluster.run("vm backup restore web --replace")
+    assert "has the address 10.20.0.11, not the backup's 10.20.0.10" in output
+
+
+async def test_a_wait_replies_with_the_vm_that_has_met_its_conditions(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def delete_meanwhile(waiter: object) -> None:
+        await cluster.client.delete_vm("web", force=True)
+        await cluster.until(lambda: not cluster.state.vms)
+        await cluster.client.delete_volume("web-data")
+        await cluster.until(lambda: not cluster.state.volumes)
+
+    await cluster.add_hosts("node2", "node3", role=MemberRole.VOTER)
+    await cluster.client.set_vm_retention(0)
+    await cluster.add_vm("web", "--copies 1 --ha restart")
+    await cluster.until(lambda: cluster.vm("web").has_copy)
+    monkeypatch.setattr("blixard.services.vm.wait._Waiter.close", delete_meanwhile)
+    reply = await cluster.client.wait_vm("web", [WaitCondition.RUNNING])
+    assert [disk.volume for disk in reply.vm.spec.disks] == ["web-data"]
