@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Backend, Disk
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.host.live_disks import has_overlay
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.reconcile.pools.access import PoolAccess
@@ -74,6 +77,9 @@ class VolumeFiles:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION, f"the file {path} is missing", reason=Reason.DISK_LOST
                 )
+            if await in_thread(partial(has_overlay, path)):
+                message = f"a live copy has not completed the file {path}"
+                raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOST)
             if size is None:
                 size = volume.size_mib * MIB
                 await self._backend.create_volume(path, size)

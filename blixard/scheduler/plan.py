@@ -21,6 +21,7 @@ from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import update as vms
 from blixard.scheduler.vm.labels import check_selector, with_edited_labels
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
+from blixard.scheduler.what_if import with_copied_image
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, Action
 from blixard.state.cluster import ClusterState
@@ -178,6 +179,7 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
         message = f"there is no VM {desired.spec.name} to transfer to tenant {desired.new_tenant}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
     if desired.clone_of:
+        state = with_copied_image(state, state.vm(desired.clone_of))
         return place_clone(state, desired, clones.plan_clone(state, desired))
     desired = with_edited_labels(desired, {})
     draft = new_vm.draft_record(state, desired)

@@ -58,13 +58,24 @@ def as_settled(vm: VmRecord) -> VmRecord:
     )
 
 
+def with_copied_image(state: ClusterState, vm: VmRecord | None) -> ClusterState:
+    """Return the state in which a VM's live copy has brought the base image to the VM's node."""
+    if vm is None or not vm.live_copy:
+        return state
+    image = state.images.get(vm.image)
+    if image is None or vm.node in image.holders:
+        return state
+    image = replace(image, holders=tuple(sorted((*image.holders, vm.node))))
+    return replace(state, images=state.images.insert(image.key, image))
+
+
 def with_planned_migrations(
     state: ClusterState, vms: Iterable[VmRecord], *, drained_node: str = ""
 ) -> ClusterState:
     """Return the state in which `vms` are about to migrate as the operation `PLANNED_OPERATION_ID`.
 
-    In that state no clone is in progress, and reachable nodes have removed the files that earlier
-    migrations left behind.
+    In that state no clone is in progress, live copies have brought their images, and reachable
+    nodes have removed the files that earlier migrations left behind.
 
     :param drained_node: the node to treat as cordoned.
     """
@@ -76,6 +87,8 @@ def with_planned_migrations(
                 operation.id, replace(operation, left_on=remaining or UNSET)
             )
     steps = tuple(StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in vms)
+    for step in steps:
+        state = with_copied_image(state, state.vms.get(step.vm))
     plan = OperationRecord(
         id=PLANNED_OPERATION_ID,
         kind=OperationKind.DRAIN_NODE,

@@ -17,7 +17,7 @@ An *armed* VM is a VM that its node will fence if the node's lease expires.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from datetime import UTC, datetime
 
 from msgspec import UNSET, UnsetType
@@ -37,6 +37,7 @@ from blixard.model.vm_recovery import (
     RecoverVm,
     RecoveryRecord,
 )
+from blixard.model.volume import VolumeReport, VolumeState
 from blixard.state import disk_moves as moves
 from blixard.state import notifications
 from blixard.state.activities import vm_activities
@@ -382,7 +383,24 @@ def fence_old_node(
         state = old_disks.record_old_disk(
             operations.cancel_cleanup(state, vm.uuid, node), vm, node, volumes
         )
+    if vm.live_copy and state.level >= c.ACTIVITIES_LEVEL:
+        left_behind = (name for name in vm.live_copy.volumes if name not in volumes)
+        state = _with_unfinished_volumes(state, left_behind)
     return state
+
+
+def _with_unfinished_volumes(state: ClusterState, names: Iterable[str]) -> ClusterState:
+    """Mark the volumes of an abandoned live copy as lost, until their node finds complete files."""
+    volumes = state.volumes
+    for old in filter(None, map(volumes.get, names)):
+        report = VolumeReport(
+            state=VolumeState.FAILED,
+            size_mib=old.size_mib,
+            message="the VM left the node before the volume's data was copied",
+            lost=True,
+        )
+        volumes = volumes.insert(old.name, replace(old, report=report, revision=old.revision + 1))
+    return replace(state, volumes=volumes)
 
 
 def _transfer_volumes(state: ClusterState, names: Sequence[str], node: str) -> ClusterState:

@@ -70,11 +70,14 @@ class LiveCopySessions:
         """Stop all copies. A guest then pauses at its next read from the source."""
         await cancel_and_wait_all([session.task for session in self._sessions.values()])
 
-    async def advance(self, vm: VmRecord) -> None:
-        session = self._sessions.get(vm.uuid)
+    async def wait_if_ended(self, uuid: str) -> None:
+        session = self._sessions.get(uuid)
         if session is not None and session.current_vm() is None:
             await asyncio.wait({session.task})
-            del self._sessions[vm.uuid]
+            del self._sessions[uuid]
+
+    async def advance(self, vm: VmRecord) -> None:
+        await self.wait_if_ended(vm.uuid)
         if vm.live_copy and not (vm.restoring or vm.deleting):
             await self._ensure(vm).merge(vm)
 

@@ -164,6 +164,8 @@ class OldDiskLoop:
             await self._report_split_brain(old_disk.id)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
+            if ports.live_copies is not None:
+                await ports.live_copies.wait_if_ended(old_disk.vm)
             # Shared pools are left out, because the VM's new node uses the disks there.
             # Every local pool must respond, because the record does not name the disks' pools.
             layouts = (self._layout, *await ports.pools.require_local_layouts())

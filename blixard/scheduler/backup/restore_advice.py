@@ -10,9 +10,12 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from blixard.model.live_copy import LiveCopyKind
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec
 from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
+from blixard.state.placement.cordons import cordon_message
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.firmware_state import (
     FirmwareLoss,
@@ -52,7 +55,13 @@ def cordon_wait(state: ClusterState, vm: VmRecord) -> str:
 
 def lost_host_advice(state: ClusterState, vm: VmRecord) -> str:
     """Return how to restore, on another node, a VM whose root disk is lost with its host."""
-    restore = f"vm backup restore {vm.name} --replace --host-is-off"
+    restore = f"vm backup restore {restore_arguments(vm)} --replace --host-is-off"
+    # By default, the node that receives the request restores the VM, even if it is cordoned.
+    reachable = sorted(node for node in state.nodes if not unreachable_since(state, node))
+    usable = [node for node in reachable if not cordon_message(state, node, vm.name)]
+    if usable and usable != reachable:
+        restore += f" --node {usable[0]}"
+    wait = "wait until a node is uncordoned, then " if reachable and not usable else ""
     shared = {
         disk.volume
         for disk in vm.spec.disks
@@ -60,14 +69,27 @@ def lost_host_advice(state: ClusterState, vm: VmRecord) -> str:
     }
     local = [disk for disk in vm.spec.disks if disk.volume not in shared]
     if not shared:
-        return _run(_unprotected(state, vm, local, f"{restore} --start"))
+        return wait + _run(_unprotected(state, vm, local, f"{restore} --start"))
     commands = [
         f"{_attach_only(vm, local)} --no-wait",
         *_unprotected(state, vm, local, restore),
         _attach_only(vm, vm.spec.disks),
         f"vm start {vm.name}",
     ]
-    return f"{_run(commands)}. These steps keep the volumes on shared pools"
+    return f"{wait}{_run(commands)}. These steps keep the volumes on shared pools"
+
+
+def restore_arguments(vm: VmRecord) -> str:
+    """Return the arguments of ``vm backup restore`` that select the VM and its backup.
+
+    During a live restore from another VM's backup, the VM has no backup of that data itself.
+    """
+    if vm.live_copy and vm.live_copy.status.kind is LiveCopyKind.RESTORE:
+        source = vm.live_copy.parameters
+        if source.get("uuid", vm.uuid) != vm.uuid:
+            backup = f"{source['name']} {source['backup']} --store {source['store']}"
+            return f"{backup} --name {vm.name} --tenant {vm.owner}"
+    return vm.name
 
 
 def copy_name(state: ClusterState, vm: VmRecord) -> str:

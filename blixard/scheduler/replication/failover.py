@@ -15,6 +15,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import RecoverVm, VmRecovery
+from blixard.scheduler.backup.restore_advice import restore_arguments
 from blixard.scheduler.migration.networks import check_networks, conflicting_addresses
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement.filters import Objection
@@ -160,7 +161,7 @@ def _candidate_replicas(
         flag = " --host-is-off" if host_is_off else ""
         why = (
             f"VM {vm.name} has no complete replica on another node. If the VM has a backup, "
-            f"restore it: blixard vm backup restore {vm.name} --replace{flag}"
+            f"restore it: blixard vm backup restore {restore_arguments(vm)} --replace{flag}"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     if matching := [replica for replica in complete if node in {"", replica.node}]:

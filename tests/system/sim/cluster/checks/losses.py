@@ -67,13 +67,22 @@ class AcceptedLosses:
                 self._versions.allow(vm.uuid, self._versions.allowed(vm.uuid) or {IMAGE})
             elif earlier is not vm:
                 self._follow_snapshots(after, earlier, vm)
-                if earlier.live_copy and earlier.node != vm.node:
-                    self.kept_stagings.append((earlier.node, earlier.live_copy.replaced_id))
+                if earlier.node != vm.node:
+                    self._abandon_live_copy(before, earlier, vm)
                 if vm.moving and not earlier.moving:
                     self._requested_at[vm.moving] = self._now()
         self._apply_request(command.body, before, after)
         for node in before.nodes.keys() - after.nodes.keys():
             self._remove_node(node, before, after)
+
+    def _abandon_live_copy(self, before: ClusterState, earlier: VmRecord, vm: VmRecord) -> None:
+        """Apply the limits in docs/guides/live-restore.md to a VM that has left its node."""
+        if copy := earlier.live_copy:
+            self.kept_stagings.append((earlier.node, copy.replaced_id))
+            left_behind = {*copy.volumes} - {disk.volume for disk in vm.spec.disks}
+            self.destroyed.update(before.volumes[name].uuid for name in left_behind)
+        elif earlier.restoring and not earlier.restoring.backup:  # a pending cancellation
+            self.kept_stagings.append((earlier.node, earlier.restoring.id))
 
     def _apply_request(self, body: c.Body, before: ClusterState, after: ClusterState) -> None:
         match body:
