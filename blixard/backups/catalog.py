@@ -219,7 +219,9 @@ def read_backups(store: OpenStore, labels: Iterable[BackupLabel]) -> BackupListi
                 backups.append(head.backup)
                 entries.append((uncached[label], msgspec.json.encode(to_stored(head.backup))))
         store.cache.put(*entries)
-    backups = oldest_first(replace(backup, store=store.name) for backup in backups)
+    backups = oldest_first(
+        replace(store.with_owner(backup), store=store.name) for backup in backups
+    )
     return BackupListing(tuple(backups), unreadable)
 
 

@@ -35,6 +35,7 @@ from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
 from blixard.backups.store_io.path import ReadOnlyError, StorePath
 from blixard.backups.store_io.protocol import DisconnectedError
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.vm_backup import VmBackup
 
 T = TypeVar("T")
 
@@ -65,6 +66,7 @@ class OpenStore:
         that is installed later needs no restart.
     :param node: the node's name, for error messages; '' outside a daemon.
     :param claim: the cluster's incarnation, which opening the directory records in the store.
+    :param with_owner: corrects the tenant in a manifest's summary, if the backup was transferred.
     """
 
     _missing_store_advice = MOUNT_ADVICE
@@ -80,8 +82,10 @@ class OpenStore:
         node: str = "",
         *,
         claim: Claim | None = None,
+        with_owner: Callable[[VmBackup], VmBackup] = lambda backup: backup,
     ) -> None:
         self._node, self._claim = node, claim
+        self.with_owner = with_owner
         self.newer_incarnation = 0
         """The incarnation whose claim makes the store read-only, or 0. Set by `directory`."""
         self.name, self.path, self.index_path = name, path, index_path

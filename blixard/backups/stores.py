@@ -22,7 +22,7 @@ from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.process import IoProcess
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.syntax.validate import shown
-from blixard.model.vm_backup import VmBackupStore
+from blixard.model.vm_backup import VmBackup, VmBackupStore
 
 HANDLES_MAX = 64
 """Concurrent jobs per store. Each has a thread in the daemon and one in the store's IO process."""
@@ -50,6 +50,7 @@ class BackupStores:
     :param node: the node's name, for error messages.
     :param is_read_only: returns whether every write to a store or a bucket must be refused.
     :param claim: returns the cluster's incarnation. A read-only node claims no store.
+    :param with_owner: corrects the tenant of a backup that was transferred. Any thread may call it.
     """
 
     def __init__(
@@ -65,8 +66,10 @@ class BackupStores:
         buckets: Mapping[str, Path] | None = None,
         is_read_only: Callable[[], bool] = lambda: False,
         claim: Callable[[], Claim | None] = lambda: None,
+        with_owner: Callable[[VmBackup], VmBackup] = lambda backup: backup,
     ) -> None:
         self.is_read_only, self._claim = is_read_only, claim
+        self._with_owner = with_owner
         self.buckets = buckets or {}
         self.paths, self.keys, self.old_keys = paths, keys, old_keys
         self._indexes, self._owner, self._node = indexes, owner, node
@@ -150,6 +153,7 @@ class BackupStores:
             self.keys.get(name),
             self._node,
             claim=None if self.is_read_only() else self._claim(),
+            with_owner=self._with_owner,
         )
         handle = StoreHandle(store)
         handles[handle] = mounts

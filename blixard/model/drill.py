@@ -77,7 +77,11 @@ class DrillOrigin(Value, frozen=True):
 
 
 class DrillHistory(Value, frozen=True):
-    """The latest drill results of the VM with the UUID `vm`, oldest first, one for each backup."""
+    """The latest drill results of the VM with the UUID `vm`, oldest first, one for each backup.
+
+    `tenant` owns the backup of the last result. The field is UNSET until the VM is transferred.
+    """
 
     vm: str
     results: tuple[DrillResult, ...]
+    tenant: str | UnsetType = UNSET

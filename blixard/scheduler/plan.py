@@ -178,6 +178,9 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
     if desired.new_tenant:
         message = f"there is no VM {desired.spec.name} to transfer to tenant {desired.new_tenant}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
+    if desired.backups_from:
+        message = f"there is no VM {desired.spec.name} whose backups could be transferred"
+        raise BlixardError(Code.NOT_FOUND, message, field="backups_from")
     if desired.clone_of:
         state = with_copied_image(state, state.vm(desired.clone_of))
         return place_clone(state, desired, clones.plan_clone(state, desired))

@@ -81,7 +81,8 @@ def change_vm_fields(before: ClusterState, command: c.Command, body: c.ChangeVm)
     platform = () if body.platform is UNSET else (f"platform={body.platform}",)
     moved = () if body.tenant is UNSET else _tenant_transfer_fields(before, old, body, body.tenant)
     home = () if body.home is UNSET else (f"home={body.home}",)
-    return (*changed_fields, *platform, *power, *name, *home, *moved)
+    backups = (f"backups_from={body.backup_transfer.source}",) if body.backup_transfer else ()
+    return (*changed_fields, *platform, *power, *name, *home, *moved, *backups)
 
 
 def _tenant_transfer_fields(

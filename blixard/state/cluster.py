@@ -30,6 +30,7 @@ from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
 from blixard.model.replicated.backup_operations import BackupOperationRecord
+from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
@@ -110,7 +111,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256;
     storage `pools` by name; `offsite_copies` by the name of their bucket.
     `backup_operations` holds the backups, restores and restore drills by ID, and `drills` holds the
-    results of drills by VM UUID.
+    results of drills by VM UUID. `backup_transfers` are also by VM UUID, oldest first.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
     `security_groups` holds the security groups by name. `health` holds the reports of the nodes
@@ -171,6 +172,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     offsite_copies: HashTrieMap[str, OffsiteCopyRecord] = HashTrieMap()
     backup_operations: HashTrieMap[str, BackupOperationRecord] = HashTrieMap()
     drills: HashTrieMap[str, DrillHistory] = HashTrieMap()
+    backup_transfers: HashTrieMap[str, tuple[BackupTransfer, ...]] = HashTrieMap()
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()

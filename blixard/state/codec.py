@@ -29,6 +29,7 @@ from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
 from blixard.model.replicated.backup_operations import BackupOperationRecord
+from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
@@ -107,6 +108,7 @@ class Snapshot(Value, frozen=True):
     runs: list[RunRecord] | UnsetType = UNSET
     backup_operations: list[BackupOperationRecord] | UnsetType = UNSET
     drills: list[DrillHistory] | UnsetType = UNSET
+    backup_transfers: dict[str, tuple[BackupTransfer, ...]] | UnsetType = UNSET
     leases: list[LeaseRecord] | UnsetType = UNSET
     ha_disarmed: bool | UnsetType = UNSET
     bmcs: list[BmcRecord] | UnsetType = UNSET
@@ -209,6 +211,7 @@ def _tables(state: ClusterState) -> dict[str, object]:
             backup_operations=sorted(state.backup_operations.values(), key=lambda record: record.id)
             or UNSET,
             drills=[state.drills[uuid] for uuid in sorted(state.drills)] or UNSET,
+            backup_transfers=dict(state.backup_transfers.items()) or UNSET,
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
@@ -322,6 +325,7 @@ def decode(data: bytes) -> ClusterState:
             {record.id: record for record in snapshot.backup_operations or ()}
         ),
         drills=HashTrieMap({history.vm: history for history in snapshot.drills or ()}),
+        backup_transfers=HashTrieMap(snapshot.backup_transfers or {}),
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),

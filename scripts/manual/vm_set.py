@@ -11,7 +11,7 @@ FIRST_VERSION = (0, 9, 0)
 """The version that added blixard_vms. No suboption is older."""
 _SET_OPTIONS = ("wait", "wait_timeout")
 """The options that blixard_vms takes once for all VMs."""
-_NOT_PER_VM = ("new_name", "new_tenant", *_SET_OPTIONS)
+_NOT_PER_VM = ("new_name", "new_tenant", "backups_from", *_SET_OPTIONS)
 
 
 def fragment() -> str:

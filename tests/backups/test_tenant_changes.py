@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
+from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.cluster import Role
-from blixard.model.errors import Reason
+from blixard.model.errors import Code, Reason
 from blixard.model.image import CatalogEntry
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
+from blixard.state import codec
+from blixard.state.backup.transfers import with_owner
 from tests.backups.test_disk_restore import restore_disk
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backup_operations import client_of
@@ -75,3 +80,73 @@ async def test_the_former_tenant_cannot_harm_a_transferred_vm(node: InProcessNod
         assert refusal.reason == Reason.BEST_RECOVERY_POINT
         assert not any(word in refusal.message for word in ("web1", "blue", "root disk"))
     assert (await client_of(node).delete_vm_backups([last.id], data_lost=True)).deleted
+
+
+async def owners(node: InProcessNode) -> list[str]:
+    return [backup.tenant for backup in (await list_backups(node, "web1")).backups]
+
+
+async def test_backups_can_follow_their_vm(node: InProcessNode) -> None:
+    backup = await back_up(node)
+    planned = await node.apply(new_tenant="blue", backups_from="default", dry_run=True)
+    assert planned.actions[-1] == "take the backups and old disks from tenant default"
+    assert await owners(node) == ["default"]
+    reply = await node.apply(new_tenant="blue", backups_from="default")
+    assert "stay" not in str(reply.warnings)
+    assert reply.vm.status.backup.last.id == backup.id
+    assert not (await node.apply(new_tenant="blue", backups_from="default")).changed
+    assert codec.decode(codec.encode(node.state)).backup_transfers == node.state.backup_transfers
+
+    await node.apply(state=DesiredState.ABSENT)
+    await node.wait("web1", WaitCondition.ABSENT)
+    former, blue = (client_of(node, Role.OPERATOR, (tenant,)) for tenant in ("default", "blue"))
+    assert not await former.vm_backups()
+    assert not (await former.delete_vm_backups([backup.id], data_lost=True)).deleted
+    await blue.restore_vm("web1")
+    assert node.state.vm("web1").owner == "blue"
+
+
+async def test_a_transfer_of_backups_omits_later_backups_and_other_tenants(
+    node: InProcessNode,
+) -> None:
+    await back_up(node)
+    reply = await node.apply(new_tenant="blue")
+    assert "'blixard vm update web1 --backups-from default'" in str(reply.warnings)
+    await node.apply(backups_from="default")
+    await node.apply(new_tenant="default")
+    later = await back_up(node)
+    assert await owners(node) == ["blue", "default"]
+    await node.apply(new_tenant="green")
+    await node.apply(backups_from="default")
+    assert await owners(node) == ["blue", "green"]
+    await node.apply(backups_from="blue")
+    assert await owners(node) == ["green", "green"]
+    assert with_owner(node.state, replace(later, cluster_id="another")).tenant == "default"
+
+
+async def test_a_transfer_of_backups_needs_the_former_tenants_permissions(
+    node: InProcessNode,
+) -> None:
+    await back_up(node)
+    await node.apply(new_tenant="blue")
+    take = partial(node.apply, backups_from="default", role=Role.OPERATOR)
+    assert (await expect_error(take(tenants=("blue",)))).code is Code.PERMISSION_DENIED
+    await client_of(node).set_policy(
+        "hold",
+        'forbid (principal, action == Action::"VmService/DeleteVmBackups", resource) '
+        'when { resource.tenant == "default" };',
+    )
+    assert "policy hold" in (await expect_error(take(tenants=("blue", "default")))).message
+    assert await owners(node) == ["default"]
+
+
+async def test_a_failed_drill_is_a_problem_of_the_vm_only_with_its_backup(
+    node: InProcessNode,
+) -> None:
+    await back_up(node)
+    admin, blue = client_of(node), client_of(node, Role.OPERATOR, ("blue",))
+    await admin.wait_operation((await admin.drill_vm_backup("web1", command=["false"])).id)
+    await node.apply(new_tenant="blue")
+    assert "drill_failed" not in str(await blue.problems())
+    await node.apply(backups_from="default")
+    assert "drill_failed" in str(await blue.problems())

@@ -66,7 +66,8 @@ _KIND_ARGUMENTS: dict[Kind, dict[str, Any]] = {
 _METAVARS = {FieldType.STRING: "TEXT", FieldType.INTEGER: "N", FieldType.NAME_LIST: "NAME"}
 _BY_PARAMETER = {field.flag_name.replace("-", "_"): field for field in SETTINGS}
 _OTHER_FLAGS = {
-    Group.IDENTITY: "--name --label --labels --add-label --remove-label --no-labels --tenant",
+    Group.IDENTITY: "--name --label --labels --add-label --remove-label --no-labels --tenant "
+    "--backups-from",
     Group.CPU_AND_MEMORY: "--platform",
     Group.STORAGE: "--volume --no-volumes --snapshot",
     Group.NETWORK: "--nic --no-nics --network",

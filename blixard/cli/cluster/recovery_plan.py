@@ -14,6 +14,7 @@ from blixard.config.settings import Settings
 from blixard.model.base import Value
 from blixard.model.errors import invalid
 from blixard.scheduler.backup.site_forecast import VmForecast, forecast
+from blixard.state.backup.transfers import with_owner
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.state_backup import unpack
 
@@ -74,6 +75,7 @@ async def _search(settings: Settings, state: ClusterState) -> SearchResult:
         owner=lambda: settings.node.name,
         on_failure=lambda error: None,  # The search reports the failure of an IO process.
         is_read_only=lambda: True,
+        with_owner=lambda backup: with_owner(state, backup),
     )
     try:
         names = (*directories, *buckets)

@@ -204,6 +204,13 @@ async def update(
         str,
         typer.Option(metavar="TENANT", help="Transfer the VM and its volumes to this tenant."),
     ] = "",
+    backups_from: Annotated[
+        str,
+        typer.Option(
+            metavar="TENANT",
+            help="Take over the VM's backups and old disks from this former tenant.",
+        ),
+    ] = "",
     wait: Wait = True,
     wait_timeout: Timeout = None,
     **settings: Any,
@@ -243,7 +250,10 @@ async def update(
         protect=replication_views.replication_settings(copies, copy_every),
         **vm_fields.setting_values(settings),
     )
-    if not (mask or tenant or home or add_label or remove_label) and platform is None:
+    if (
+        not (mask or tenant or backups_from or home or add_label or remove_label)
+        and platform is None
+    ):
         raise typer.BadParameter(
             "give at least one setting to change", param_hint="--vcpus, --memory, --label ..."
         )
@@ -258,6 +268,7 @@ async def update(
         spec,
         update_mask=mask,
         new_tenant=tenant,
+        backups_from=backups_from,
         platform=platform,
         home=home,
         data_lost=data_lost,
@@ -283,6 +294,10 @@ async def update(
         done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
     restart_hint = "; restart it to apply the change" if vm.status.reboot_required else ""
     lines = [FIRST_BOOT_NOTE] if user_data_changed else []
+    if backups_from not in {"", vm.tenant}:
+        lines.append(
+            f"tenant {vm.tenant} owns any backups and old disks that {backups_from} had of {name}"
+        )
     session.show_result(vm, f"{name} is {done}{restart_hint}", *lines, *_pending_lines(vm))
 
 

@@ -54,6 +54,7 @@ class VmCalls(Calls):
         *,
         update_mask: Sequence[str] = (),
         new_tenant: str = "",
+        backups_from: str = "",
         platform: PlatformWish | None = None,
         home: str = "",
         expect_revision: int = 0,
@@ -71,11 +72,13 @@ class VmCalls(Calls):
         :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
         :param add_labels: labels to set, without changing the VM's other labels.
         :param remove_labels: the keys of labels to remove.
+        :param backups_from: the former tenant whose backups and old disks follow the VM.
         """
         request = r.UpdateVmRequest(
             spec=spec,
             update_mask=tuple(update_mask),
             new_tenant=new_tenant,
+            backups_from=backups_from,
             platform=platform,
             home=home,
             expect_revision=expect_revision,
@@ -99,6 +102,7 @@ class VmCalls(Calls):
         on_node: str = "",
         tenant: str = "",
         new_tenant: str = "",
+        backups_from: str = "",
         from_snapshot: str = "",
         expect_revision: int = 0,
         data_lost: bool = False,
@@ -117,6 +121,7 @@ class VmCalls(Calls):
         :param data_lost: turn replication off even if a replica is the VM's best reachable copy.
         :param add_labels: labels to set, without changing the VM's other labels.
         :param remove_labels: the keys of labels to remove.
+        :param backups_from: the former tenant whose backups and old disks follow the VM.
         :param selector: fail if the VM exists and has one of these labels with another value.
         """
         request = r.ApplyVmRequest(
@@ -132,6 +137,7 @@ class VmCalls(Calls):
             on_node=on_node,
             tenant=tenant,
             new_tenant=new_tenant,
+            backups_from=backups_from,
             expect_revision=expect_revision,
             data_lost=data_lost,
             add_labels=dict(add_labels or {}),

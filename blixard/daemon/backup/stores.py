@@ -15,6 +15,7 @@ from blixard.model.data_version import DataVersion
 from blixard.model.volume import MIB
 from blixard.observability.metrics import Metrics
 from blixard.scheduler.backup.offsite import offsite_status
+from blixard.state.backup.transfers import with_owner
 from blixard.state.cluster import ClusterState
 
 
@@ -36,6 +37,7 @@ def make_backup_stores(
         old_keys=[Path(path) for path in settings.backup.old_keys],
         is_read_only=lambda: settings.backup.read_only or state().is_rehearsal,
         claim=lambda: Claim(state().cluster_id, log_position().incarnation),
+        with_owner=lambda backup: with_owner(state(), backup),
     )
 
 

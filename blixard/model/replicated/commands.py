@@ -50,6 +50,7 @@ from blixard.model.replicated import (
     sessions,
 )
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
+from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.firmware_state import ReportFirmwareState
@@ -171,6 +172,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     home: str | UnsetType = UNSET
     again: bool | UnsetType = UNSET
     drivers_sha256: str | UnsetType = UNSET
+    backup_transfer: BackupTransfer | UnsetType = UNSET
 
     def drivers_after(self, vm: VmRecord) -> str | UnsetType:
         """Return the SHA-256 of the drivers image that the VM has after the change."""

@@ -36,6 +36,7 @@ class UpdateVmRequest(Value, frozen=True):
     replica is the VM's best reachable copy.
 
     `add_labels` sets labels and `remove_labels` removes keys, without changing the other labels.
+    `backups_from` gives that tenant's backups and old disks of the VM to the VM's (new) tenant.
     """
 
     spec: VmSpec = VmSpec()
@@ -47,6 +48,7 @@ class UpdateVmRequest(Value, frozen=True):
     data_lost: bool = False
     add_labels: dict[str, str] = field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
+    backups_from: str = ""
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -83,6 +85,7 @@ class ApplyVmRequest(Value, frozen=True):
     add_labels: dict[str, str] = field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
     selector: dict[str, str] = field(default_factory=dict)
+    backups_from: str = ""
 
 
 class ApplyVmReply(Value, frozen=True):

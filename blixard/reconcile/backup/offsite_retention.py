@@ -96,8 +96,8 @@ class BucketRetention:
         for heads in bucket.directory.read_heads(list(tenants)):
             for label, head in heads.items():
                 if not isinstance(head, CorruptDataError):
-                    self._confirmed[label] = head.backup
-                    tenants[label] = head.backup.tenant
+                    self._confirmed[label] = bucket.with_owner(head.backup)
+                    tenants[label] = self._confirmed[label].tenant
                     self._add_origin(head.backup)
         self.unreadable.update(label for label, tenant in tenants.items() if not tenant)
         return tenants

@@ -8,10 +8,13 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.disks import ResolvedMedia
+from blixard.state.backup import transfers as backup_transfers
 from blixard.state.backup.coverage import recent_backups
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
@@ -27,7 +30,7 @@ class TenantTransfer(NamedTuple):
 
 
 def describe_transfer(
-    state: ClusterState, record: VmRecord, new_media: ResolvedMedia, tenant: str
+    state: ClusterState, record: VmRecord, new_media: ResolvedMedia, tenant: str, backups_from: str
 ) -> TenantTransfer:
     """Describe which volumes and images move with the VM and which stay.
 
@@ -53,18 +56,30 @@ def describe_transfer(
             f"the image is shared, tenant {tenant} cannot see it and cannot clone VM {record.name}"
             for image in tenant_transfer.images_left_behind(state, vm, tenant)
         )
-        + tuple(_copies_left_behind(state, vm, tenant)),
+        + tuple(_copies_left_behind(state, vm, tenant, backups_from)),
     )
 
 
-def _copies_left_behind(state: ClusterState, vm: VmRecord, tenant: str) -> Iterator[str]:
-    if recent_backups(state, vm):
+def plan_backup_transfer(
+    state: ClusterState, vm: VmRecord, source: str, target: str, log_position: DataVersion
+) -> BackupTransfer | None:
+    """Return the transfer of a VM's backups, or None if `source` is '' or has nothing to give."""
+    if source in {"", target} or backup_transfers.is_done(state, vm, source):
+        return None
+    return BackupTransfer(source, target, log_position)
+
+
+def _copies_left_behind(
+    state: ClusterState, vm: VmRecord, tenant: str, backups_from: str
+) -> Iterator[str]:
+    if backups_from != vm.owner and recent_backups(state, vm):
         yield (
             f"the backups of VM {vm.name} stay with tenant {vm.owner}, and tenant {tenant} cannot "
-            f"restore them: take a new backup with 'blixard vm backup create {vm.name}'"
+            f"restore them: take a new backup with 'blixard vm backup create {vm.name}', or "
+            f"transfer them too with 'blixard vm update {vm.name} --backups-from {vm.owner}'"
         )
     yield from sorted(
         f"old disk {disk.id} of VM {vm.name} stays with tenant {disk.owner}"
         for disk in state.old_disks.values()
-        if disk.vm == vm.uuid and disk.owner != tenant and not disk.deleting
+        if disk.vm == vm.uuid and disk.owner not in {tenant, backups_from} and not disk.deleting
     )

@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from blixard.model.data_version import UNVERSIONED, DataVersion
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
 from blixard.model.image import restored_image_name
@@ -34,7 +35,11 @@ from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, identity, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
-from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
+from blixard.scheduler.vm.tenant_transfer import (
+    TenantTransfer,
+    describe_transfer,
+    plan_backup_transfer,
+)
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.pools.failover import ha_warnings
@@ -62,6 +67,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `excluded_nodes`: nodes that the scheduler must not choose; ignored for `on_node`.
     - `platform`: the platform of an existing VM from its next start; None for no change.
     - `new_tenant`: the tenant to transfer an existing VM to; '' for no transfer.
+    - `backups_from`: the tenant whose backups of the VM, up to `log_position`, follow the VM.
     - `explain`: report for each node why it was or was not chosen for a new VM.
     - `has_saved_spec`: the spec comes from a backup or an archive. The VM is then created even if
       the cluster cannot provide its high availability yet.
@@ -93,6 +99,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     add_labels: dict[str, str] = msgspec.field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
     selector: dict[str, str] = msgspec.field(default_factory=dict)
+    backups_from: str = ""
+    log_position: DataVersion = UNVERSIONED
 
 
 @dataclass(frozen=True)
@@ -305,8 +313,11 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     home = _new_home_node(state, record, desired)
     same_platform_and_home = new_platform is home is msgspec.UNSET
     retried = [] if changed else _failed_fields(record, desired)
+    backups = plan_backup_transfer(
+        state, record, desired.backups_from, new_owner or owner, desired.log_position
+    )
     if (
-        not (changed or retried)
+        not (changed or retried or backups)
         and power_change is None
         and not new_owner
         and same_platform_and_home
@@ -326,9 +337,10 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         actions.append(power_change.verb)
     transfer = _NO_TRANSFER
     if new_owner:
-        transfer = describe_transfer(state, record, media, new_owner)
+        transfer = describe_transfer(state, record, media, new_owner, desired.backups_from)
         actions += transfer.actions
         before = before._replace(tenant=record.owner)
+    actions += [f"take the backups and old disks from tenant {backups.source}"] if backups else []
     rebooted = power_change is _STOP or power_change is _RESTART
     body = c.ChangeVm(
         uuid=record.uuid,
@@ -345,6 +357,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         user_data=None if user_data_changed else msgspec.UNSET,
         platform=new_platform,
         tenant=new_owner or msgspec.UNSET,
+        backup_transfer=backups or msgspec.UNSET,
         home=home,
     )
     power = current_power if power_change is None else power_change.power

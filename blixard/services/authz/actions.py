@@ -168,6 +168,16 @@ def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> It
         name = body.new_name or record.name
         new = replace(record, name=name, spec=body.spec, tenant=body.tenant)
         yield from _tenant_transfer_actions(state, record, new)
+    if body.backup_transfer is not UNSET:
+        yield from _backup_transfer_actions(vm, body.backup_transfer.source)
+
+
+def _backup_transfer_actions(vm: Resource, source: str) -> Iterator[Action]:
+    """A transfer must not evade a policy that protects the former tenant's backups."""
+    former = replace(vm, tenant=source)
+    yield from (Action("VmService/UpdateVm", resource) for resource in (vm, former))
+    for method in (DELETE_BACKUPS, "VmService/RestoreVm"):
+        yield Action(method, former, required=True)
 
 
 def _tenant_transfer_actions(state: ClusterState, old: VmRecord, new: VmRecord) -> Iterator[Action]:

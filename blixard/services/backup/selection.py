@@ -163,7 +163,12 @@ async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:
     :raises CorruptDataError: if the manifest is damaged or has changed since the call was
         authorized.
     """
-    manifest = await handle.run(lambda store: store.directory.read_manifest(label_of(backup)))
+
+    def read(store: OpenStore) -> Manifest:
+        stored = store.directory.read_manifest(label_of(backup))
+        return stored._replace(backup=store.with_owner(stored.backup))
+
+    manifest = await handle.run(read)
     if replace(manifest.backup, store=backup.store) != backup:
         raise CorruptDataError("was modified while it was being read")
     return manifest

@@ -70,9 +70,10 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
         tenant = default_tenant(call.principal) if new else requested_tenant
         node, labels = getattr(call.request, "on_node", ""), _request_labels(call.request)
         return Resource(kind=kind, name=name, tenant=tenant, node=node, labels=labels), *volumes
-    resource, new_tenant = resource_of(record), getattr(call.request, "new_tenant", "")
-    if new_tenant and new_tenant != resource.tenant:
-        return resource, replace(resource, tenant=new_tenant), *volumes
+    resource = resource_of(record)
+    parties = {getattr(call.request, field, "") for field in ("new_tenant", "backups_from")}
+    if others := sorted(parties - {"", resource.tenant}):
+        return resource, *(replace(resource, tenant=tenant) for tenant in others), *volumes
     if not requested_tenant or requested_tenant == resource.tenant or kind != "image":
         return resource, *volumes
     return resource, Resource(kind=kind, name=name, tenant=requested_tenant)

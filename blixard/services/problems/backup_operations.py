@@ -30,6 +30,8 @@ def failed_drills(facts: Facts) -> Iterator[Problem]:
         vm, result = facts.state.vms.get(uuid), history.results[-1]
         if result.passed or vm is None or vm.deleting or facts.state.vm(vm.name) is None:
             continue
+        if history.tenant and history.tenant != vm.owner:
+            continue
         yield Problem(
             kind=ProblemKind.DRILL_FAILED,
             subject=f"vm/{vm.name}",

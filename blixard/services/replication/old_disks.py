@@ -11,6 +11,7 @@ from blixard.model import requests as r
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, DeleteOldDisk, OldDisk, OldDiskRecord
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
+from blixard.services.base.resources import current_vm
 from blixard.services.replication.last_copies import check_old_disk_deletion
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -41,9 +42,10 @@ async def delete_old_disk(
 ) -> r.DeleteOldDiskReply:
     """Request deletion of an old disk, and wait briefly for it to complete."""
     node_ctx = ctx.node_ctx
-    data_lost = request.data_lost and node_ctx.state.level >= OLD_DISK_RETURN_LEVEL
+    is_confirmed = request.data_lost and not _is_of_hidden_vm(node_ctx.state, request.id)
+    data_lost = is_confirmed and node_ctx.state.level >= OLD_DISK_RETURN_LEVEL
     body = DeleteOldDisk(id=request.id, data_lost=data_lost or UNSET)
-    if not request.data_lost and ctx.stored_outcome() is None:
+    if not is_confirmed and ctx.stored_outcome() is None:
         ctx.dry_run(body)  # A refusal that no override lifts comes first.
         await check_old_disk_deletion(node_ctx, request.id)
     await ctx.commit(lambda _: Decision(body=body))
@@ -57,6 +59,12 @@ async def delete_old_disk(
     return r.DeleteOldDiskReply(
         old_disk=None if disk is None else _old_disk_view(disk, node_ctx.state)
     )
+
+
+def _is_of_hidden_vm(state: ClusterState, key: str) -> bool:
+    """A former tenant cannot accept a data loss on behalf of the VM's tenant."""
+    disk = state.old_disks.get(key)
+    return disk is not None and disk.vm in state.vms and current_vm(state, disk.vm) is None
 
 
 def _sort_key(disk: OldDiskRecord) -> tuple[str, int, str]:

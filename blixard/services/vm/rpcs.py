@@ -46,7 +46,7 @@ from blixard.services.vm.warnings import with_guest_warnings, with_guest_warning
 
 STOP_SECONDS_MAX = DAY_SECONDS
 CONSOLE_TEXT_MAX = 1024
-_NEW_OWNER = {"new_tenant": optional(TENANT)}
+_NEW_OWNER = {"new_tenant": optional(TENANT), "backups_from": optional(TENANT)}
 # Each RPC's `check` function validates `spec`, because the spec fields to validate depend on
 # `update_mask`.
 _SPEC = {

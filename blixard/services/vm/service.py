@@ -127,6 +127,7 @@ class VmService:
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             platform=request.platform,
             new_tenant=request.new_tenant,
+            backups_from=request.backups_from,
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
             home=request.home,
@@ -153,6 +154,7 @@ class VmService:
             tenant=ctx.new_vm_owner(request.clone_of),
             excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec, request.clone_of),
             new_tenant=request.new_tenant,
+            backups_from=request.backups_from,
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
             selector=request.selector,
@@ -176,7 +178,7 @@ class VmService:
 
         def decide(state: ClusterState) -> Decision:
             nonlocal last_plan
-            last_plan = plan_vm(state, desired)
+            last_plan = plan_vm(state, _at_log_position(ctx, desired))
             if last_plan.body is None:
                 return Decision(body=None)
             return Decision(
@@ -243,7 +245,7 @@ class VmService:
         def decide(state: ClusterState) -> Decision:
             nonlocal warnings
             _require_vm(state, desired.spec.name, name_field)
-            planned = plan_vm(state, desired)
+            planned = plan_vm(state, _at_log_position(ctx, desired))
             warnings = planned.warnings
             return Decision(body=planned.body)
 
@@ -336,6 +338,13 @@ def _vm_list(state: ClusterState, request: r.ListVmsRequest) -> r.ListVmsReply:
     page, token = paginate(matching, request, lambda record: (record.name, 0, ""))
     vms = tuple(views.vm(record, state) for record in page)
     return r.ListVmsReply(vms=vms, next_page_token=token)
+
+
+def _at_log_position(ctx: CallContext, desired: DesiredVm) -> DesiredVm:
+    """Each attempt needs the current position, so that it misses no backup that has completed."""
+    if not desired.backups_from:
+        return desired
+    return replace(desired, log_position=ctx.node_ctx.backup_ports.log_position())
 
 
 def _desired_power(name: str, state: DesiredState, action: PowerAction | None = None) -> DesiredVm:

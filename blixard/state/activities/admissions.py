@@ -88,8 +88,8 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
         admitted=(_A.CLONING, _A.PLAIN_CLONE_SOURCE, *_BACKGROUND),
     ),
     Action.TRANSFER: Admission(
-        refused=(_A.DRILL, _A.LIVE_COPY, _A.DELETION, *EXCLUSIVE),
-        admitted=(_A.CLONING, *CLONE_SOURCES, *_SNAPSHOT_WORK, *_BACKGROUND),
+        refused=(_A.DRILL, _A.LIVE_COPY, _A.DELETION, *EXCLUSIVE, _A.CLONING, *CLONE_SOURCES),
+        admitted=(*_SNAPSHOT_WORK, *_BACKGROUND),
     ),
     Action.DELETE: Admission(
         refused=(_A.LIVE_COPY, *CLONE_SOURCES),

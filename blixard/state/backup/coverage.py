@@ -13,10 +13,12 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.backup_coverage import BACKUP_COVERAGE_LEVEL, BackupCoverage, RecentBackup
+from blixard.model.operation import OperationKind
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
+from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import ScopedState
 from blixard.state.tables import vms as vm_table
@@ -67,6 +69,12 @@ def with_backup(state: ClusterState, uuid: str, backup: RecentBackup) -> Cluster
     known = recent_backups(state, vm)
     if any(other.id == backup.id for other in known):
         return state
+    if state.level >= OWNERSHIP_LEVEL and any(
+        (operation.backup, operation.kind) == (backup.id, OperationKind.BACKUP_VM)
+        and operation.tenant != vm.owner
+        for operation in state.backup_operations.values()
+    ):
+        return state  # The VM was transferred during its backup.
     return vm_table.put(state, replace(vm, recent_backups=_latest((*known, backup))))
 
 

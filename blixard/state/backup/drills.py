@@ -12,6 +12,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.tenant import OWNERSHIP_LEVEL
+from blixard.state.backup.coverage import all_schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
@@ -42,13 +43,16 @@ def failure_remedy(name: str, result: DrillResult, copy_name: str = "NAME") -> s
 
 
 def is_of_former_tenant(state: ClusterState, operation: BackupOperationRecord) -> bool:
-    """Return whether a manual drill tests a backup from before its VM's transfer.
+    """Return whether a drill tests a backup that has stayed with a former tenant of its VM.
 
-    The former tenant chooses the drill's command, so the result must not affect the VM.
+    The former tenant chooses the drill's command, so the result must not affect the VM. That does
+    not apply to the drills of a schedule for all tenants.
     """
-    if state.level < OWNERSHIP_LEVEL or operation.schedule:
+    schedule = all_schedules(state).get(operation.schedule)
+    if state.level < OWNERSHIP_LEVEL or (schedule is not None and not schedule.tenant):
         return False
-    vm = state.vms.get(operation.vm)
+    deleted = state.deleted_vms.get(operation.vm)
+    vm = state.vms.get(operation.vm) if deleted is None else deleted.vm
     return vm is not None and vm.owner != operation.tenant
 
 

@@ -200,8 +200,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         changed = replace(changed, home=body.home or UNSET)
         if body.home == vm.node and vm.moving is UNSET:
             changed = clone_targets.as_placed(changed)
-    if body.tenant is not UNSET and body.tenant != vm.owner:
-        state, changed = tenant_transfer.transfer(state, changed, body.tenant)
+    state, changed = tenant_transfer.apply(state, changed, body)
     if state.last_network_number and (nics_changed or changed.owner != vm.owner):
         networks.check(state, changed, vm)
     security_groups.check_vm(state, changed, vm)

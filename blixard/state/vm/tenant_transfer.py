@@ -11,10 +11,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.replicated.commands import ChangeVm
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import OWNERSHIP_LEVEL, SHARED, stored
 from blixard.state.activities import vm_activities
-from blixard.state.activities.kinds import CHECKED_FIRST, Action
+from blixard.state.activities.kinds import CHECKED_FIRST, CLONE_SOURCES, Action, Activity
+from blixard.state.backup import transfers as backup_transfers
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -44,8 +46,13 @@ def transfer_blocker(state: ClusterState, vm: VmRecord) -> str:
 
     :param vm: the VM's record with the other changes of the same request already applied.
     """
-    if reason := vm_activities.blocker(state, vm, Action.TRANSFER, ignoring=CHECKED_FIRST):
+    # A pending clone would copy what another tenant writes. Earlier levels accept that.
+    admitted = () if state.level >= OWNERSHIP_LEVEL else (Activity.CLONING, *CLONE_SOURCES)
+    ignored = (*CHECKED_FIRST, *admitted)
+    if reason := vm_activities.blocker(state, vm, Action.TRANSFER, ignoring=ignored):
         return reason
+    if not admitted and vm.uuid in state.clones.values():
+        return f"a failed clone of VM {vm.name} could still copy its disks: delete the clone first"
     if vm.detaching is UNSET:
         return ""
     volumes = ", ".join(vm.detaching)
@@ -55,13 +62,27 @@ def transfer_blocker(state: ClusterState, vm: VmRecord) -> str:
     )
 
 
-def transfer(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState, VmRecord]:
-    """Transfer the VM's volumes and images to `tenant`, and return the state and the VM's record.
+def apply(state: ClusterState, vm: VmRecord, body: ChangeVm) -> tuple[ClusterState, VmRecord]:
+    """Make any transfers that a change requests, and return the state and the VM's record.
 
     The caller must store the returned record.
 
     :raises Refused: FAILED_PRECONDITION, see `transfer_blocker`.
     """
+    backups = body.backup_transfer
+    if body.tenant is not UNSET and body.tenant != vm.owner:
+        if state.level >= OWNERSHIP_LEVEL:
+            state = backup_transfers.leave_with_owner(state, vm)
+            keeps_backups = backups is not UNSET and backups.source == vm.owner
+            if not keeps_backups and (vm.recent_backups or vm.uuid in state.runs):
+                vm = replace(vm, recent_backups=())  # The new tenant cannot restore those backups.
+        state, vm = _transfer(state, vm, body.tenant)
+    if backups is not UNSET:
+        state = backup_transfers.transfer(state, vm.uuid, backups)
+    return state, vm
+
+
+def _transfer(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState, VmRecord]:
     if reason := transfer_blocker(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="new_tenant")
     owner, volumes, images = stored(tenant), state.volumes, state.images
@@ -72,8 +93,6 @@ def transfer(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterSta
         )
     for image in transferred_images(state, vm):
         images = images.insert(image.key, replace(image, tenant=owner))
-    if state.level >= OWNERSHIP_LEVEL and (vm.recent_backups or vm.uuid in state.runs):
-        vm = replace(vm, recent_backups=())  # The new tenant cannot restore those backups.
     return replace(state, volumes=volumes, images=images), replace(vm, tenant=owner)
 
 

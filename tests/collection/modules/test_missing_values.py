@@ -65,7 +65,7 @@ HARMLESS = {
     "placement.prefer_apart placement.prefer_together protect.every "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "
     "on_crash pool image_streaming stop_timeout wait_for wait_for_console node "
-    "clone_of from_snapshot new_name new_tenant remove_labels",
+    "clone_of from_snapshot new_name new_tenant backups_from remove_labels",
     "VM_ADOPT": "name vcpus memory disk pool",
     "VM_COPY": "src content",
     "VM_EXEC": "argv shell stdin env",

@@ -15,7 +15,7 @@ from blixard.model.vm import Power, VmSpec
 from blixard.schema.methods import METHODS
 
 NEWER_FIELDS = {"tenant", "tenants", "certificate_request", "on_node", "placing", "placing_mask"}
-NEWER_FIELDS |= {"new_tenant", "delegated", "platform", "home", "given"}
+NEWER_FIELDS |= {"new_tenant", "backups_from", "delegated", "platform", "home", "given"}
 NEWER_FIELDS |= {"from_snapshot", "directory", "expect_revision"}
 NEWER_FIELDS |= {"page_size", "page_token"}
 IMPORTS = {"tenant", "checksum"}

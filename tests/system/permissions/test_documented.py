@@ -134,6 +134,10 @@ PROMISES = {
     "::test_image_used_by_other_vms_stays_with_a_warning",
     "has open in the guest": "services/test_sessions.py::"
     "test_session_ends_when_its_vm_is_transferred_to_another_tenant",
+    "unless you [transfer them too]": "backups/test_tenant_changes.py"
+    "::test_backups_can_follow_their_vm",
+    "until the VM's clones have": "state/activities/test_table.py"
+    "::test_the_rules_refuse_exactly_the_declared_actions",
     "must fit the new tenant's quota": "services/vm/test_tenant_transfer.py"
     "::test_quota_of_the_new_tenant_counts_all_transferred_resources",
     "fails if its `tenant` differs": "services/vm/test_tenant_transfer.py"

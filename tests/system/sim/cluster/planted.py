@@ -7,11 +7,17 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from blixard.hypervisor.fake import migration
+from blixard.model import start_order
 from blixard.model.operation import OperationRecord, StepRecord, StepState
 from blixard.reconcile.drain import deadline_loop, plan, steps
 from blixard.reconcile.migration.source import MigrationSource
+from blixard.scheduler.ha import start_delays
+from blixard.services.backup import selection
+from blixard.state.backup import drills, transfers
 from blixard.state.cluster import ClusterState
 from blixard.state.migration import drain
+from blixard.state.scope import Scope
+from tests.system.sim.cluster.world import TENANTS
 
 
 def early_permit() -> None:
@@ -43,4 +49,48 @@ def stale_replica() -> None:
     patch.object(migration, "copy_changes", lambda record, target: record).start()
 
 
-BUGS = {bug.__name__: bug for bug in (early_permit, no_deadlines, hasty_drain, stale_replica)}
+def restore_ignores_tenant() -> None:
+    """A restore by name takes the newest backup of any tenant."""
+    patch.object(selection, "_backups_of_tenant", lambda ctx, listing, *_: listing).start()
+
+
+def backups_stay_behind() -> None:
+    """The former tenant keeps its access to backups that were transferred."""
+    patch.object(transfers, "transfer", lambda state, *_: state).start()
+
+
+def foreign_drills() -> None:
+    """The drill of a former tenant counts for the transferred VM."""
+    patch.object(drills, "is_of_former_tenant", lambda *_: False).start()
+
+
+def visible_schedules() -> None:
+    """A tenant gets the problems of every tenant's schedules."""
+    patch.object(Scope, "_visible_schedules", lambda self, schedules: schedules).start()
+
+
+def shared_start_delays() -> None:
+    """The forecast of a failover adds the start delays of all tenants."""
+    patch.object(start_delays, "awaited_tenants", lambda _: TENANTS).start()
+
+
+def shared_start_order() -> None:
+    """A failover waits for the earlier VMs of all tenants."""
+    patch.object(start_order, "awaited_tenants", lambda _: TENANTS).start()
+
+
+BUGS = {
+    bug.__name__: bug
+    for bug in (
+        early_permit,
+        no_deadlines,
+        hasty_drain,
+        stale_replica,
+        restore_ignores_tenant,
+        backups_stay_behind,
+        foreign_drills,
+        visible_schedules,
+        shared_start_delays,
+        shared_start_order,
+    )
+}

@@ -41,6 +41,8 @@ from tests.system.lab.sequences.model import LOCAL_POOL, SHARED_POOL
 from tests.system.sim.cluster.checks.base import Check
 from tests.system.sim.cluster.checks.data import DataCheck
 from tests.system.sim.cluster.checks.invariants import INVARIANTS
+from tests.system.sim.cluster.checks.tenant_data import TenantData
+from tests.system.sim.cluster.checks.tenant_effects import TenantEffects
 from tests.system.sim.cluster.requests import RecordingConnection
 
 TENANTS = ("red", "blue")
@@ -82,6 +84,8 @@ class World(SimulatedCluster):
         super().__init__(root, patch)
         self.data = DataCheck(self, patch)
         self.checks: list[Check] = [*(check(self) for check in INVARIANTS), self.data]
+        self.ownership = TenantData(self)
+        self.checks += [self.ownership, TenantEffects(self, patch, TENANTS)]
         self._observe_log(patch)
         self._slow_down_hypervisor(patch)
         # By default, the files of an interrupted restore wait a day for a retry.

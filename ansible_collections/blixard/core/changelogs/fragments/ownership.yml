@@ -9,3 +9,5 @@ bugfixes:
     blixard_backup, blixard_backup_info - with ``tenant``, a restore or a list of files no longer chooses another
     tenant's backup of the same name.
   - blixard_device_class - a serial number that YAML has read as a number causes a warning.
+minor_changes:
+  - blixard_vm - ``backups_from`` gives the backups and old disks of a transferred VM to its new tenant.

@@ -611,6 +611,7 @@ MODULES = {
         'from_snapshot': {'type': 'str'},
         'new_name': {'type': 'str'},
         'new_tenant': {'type': 'str'},
+        'backups_from': {'type': 'str'},
         'description': {'type': 'str'},
         'deletion_protection': {'type': 'bool'},
         'vcpus': {'type': 'int', 'aliases': ['cores']},

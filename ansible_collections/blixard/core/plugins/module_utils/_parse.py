@@ -26,7 +26,7 @@ MAC_PATTERN = (
 NAME_OPTIONS = frozenset(
     (
         *("name", "names", "new_name", "hostname", "vm", "vms", "clone_of"),
-        *("snapshot", "from_snapshot", "tenant", "tenants", "new_tenant"),
+        *("snapshot", "from_snapshot", "tenant", "tenants", "new_tenant", "backups_from"),
         *("node", "nodes", "from_node", "image", "version", "cdrom", "drivers"),
         *("pool", "store", "new_volume", "network", "networks", "bridge", "subnet"),
         *("security_group", "security_groups", "dns_server", "dns_servers", "device", "devices"),

@@ -321,7 +321,7 @@ def _request(params, check_mode):
         mask.remove("labels")
         request["add_labels"] = spec.pop("labels")
     unless_absent = () if params["state"] == "absent" else ("clone_of", "from_snapshot", "remove_labels")
-    for option in (*unless_absent, "new_name", "tenant", "new_tenant"):
+    for option in (*unless_absent, "new_name", "tenant", "new_tenant", "backups_from"):
         if params[option] is not None:
             request[option] = params[option]
     if params["node"] is not None and params["state"] != "absent":

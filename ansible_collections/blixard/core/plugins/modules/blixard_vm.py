@@ -333,6 +333,14 @@ options:
       - The caller must be authorized for both tenants. A running guest is not interrupted.
     type: str
     version_added: "0.7.0"
+  backups_from:
+    description:
+      - Give the backups and old disks that this tenant has of the VM to the VM's tenant. Use this
+        option together with O(new_tenant), or after the transfer. Without it, they stay with the
+        former tenant.
+      - The caller must be authorized for both tenants.
+    type: str
+    version_added: "0.18.0"
 attributes:
   check_mode:
     support: full

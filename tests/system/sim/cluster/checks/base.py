@@ -29,3 +29,9 @@ class Check:
 
     def on_error(self, method: Method, error: BlixardError) -> None:
         """Observe a request that has failed."""
+
+    def on_disk_read(self, key: str, version: int) -> None:
+        """Observe the data that a guest or a backup has found on a disk."""
+
+    def on_disk_write(self, key: str, version: int) -> None:
+        """Observe the data that a guest has written."""

@@ -76,6 +76,8 @@ class DataCheck(Check):
                 version = self.versions.write(path, version, self.world.random)
                 self._verified[path] = _fingerprint(path), version
                 self.losses.on_write(uuid, key, version)
+                for check in self.world.checks:
+                    check.on_disk_write(key, version)
                 self.world.trace(record.domain.name, "wrote version", version, "to", path)
 
     def verify_domain(self, record: DomainRecord) -> list[Any]:
@@ -95,6 +97,9 @@ class DataCheck(Check):
         elif version not in allowed:
             detail = f"{name} has version {version} instead of {sorted(allowed)} in {path}"
             self.world.fail("a write is lost", detail)
+        else:
+            for check in self.world.checks:
+                check.on_disk_read(key, version)
         return version if version in allowed else None
 
     def _is_discarded(self, uuid: str) -> bool:

@@ -133,7 +133,10 @@ def _records(world: World, client: Client) -> Iterator[str]:
     state = world.state
     deletions = (
         *(partial(client.delete_vm, vm.name, force=True) for vm in state.vms.values()),
-        *(partial(client.purge_deleted_vm, d.vm.name) for d in state.deleted_vms.values()),
+        *(
+            partial(client.purge_deleted_vm, d.vm.name, uuid=d.vm.uuid)
+            for d in state.deleted_vms.values()
+        ),
         *(partial(client.delete_volume, name) for name in state.volumes),
         *(partial(client.delete_old_disk, key, data_lost=True) for key in state.old_disks),
     )

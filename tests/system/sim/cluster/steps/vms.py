@@ -80,12 +80,6 @@ def rename(actor: Actor) -> None:
     actor.tenant(vm.owner).rename_vm(vm.name, actor.new_name("v"))
 
 
-@step(0.3, "UpdateVm")
-def transfer(actor: Actor) -> None:
-    vm = actor.vm()
-    actor.admin.update_vm(VmSpec(name=vm.name), new_tenant=actor.pick({*TENANTS} - {vm.owner}))
-
-
 def _update(actor: Actor, **fields: object) -> None:
     vm = actor.vm()
     actor.tenant(vm.owner).update_vm(VmSpec(name=vm.name, **fields), update_mask=list(fields))

@@ -1,0 +1,61 @@
+"""Steps in which VMs and names change their tenant, and in which tenants reach for other data."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from blixard.model.vm import VmSpec
+from tests.system.sim.cluster.actor import Actor, require, step
+from tests.system.sim.cluster.steps.backups import DRILL_SECONDS, stored_backups
+from tests.system.sim.cluster.steps.vms import has_room
+from tests.system.sim.cluster.world import TENANTS
+
+
+@step(1, "UpdateVm", essential=True)
+def transfer(actor: Actor) -> None:
+    vm = actor.vm()
+    tenant, source = actor.pick({*TENANTS} - {vm.owner}), vm.owner * actor.chance(0.3)
+    actor.admin.update_vm(VmSpec(name=vm.name), new_tenant=tenant, backups_from=source)
+
+
+@step(0.2, "UpdateVm")
+def transfer_backups(actor: Actor) -> None:
+    vm = actor.vm()
+    actor.admin.update_vm(VmSpec(name=vm.name), backups_from=actor.pick({*TENANTS} - {vm.owner}))
+
+
+@step(1, "RenameVm", essential=True)
+def reuse_name(actor: Actor) -> None:
+    """Give a VM a name that another tenant has had, preferably a name with backups."""
+    vm, owners = actor.vm(), actor.world.ownership.name_owners
+    free = {name for name in owners if owners[name] != vm.owner and not actor.state.vm(name)}
+    backed_up = free & {backup.name for backup in stored_backups(actor)}
+    actor.tenant(vm.owner).rename_vm(vm.name, actor.pick(backed_up or free))
+
+
+@step(0.7, "RestoreVm")
+def restore_by_name(actor: Actor) -> None:
+    """A tenant, or an administrator on its behalf, asks for a name that any tenant may have had."""
+    name, tenant = actor.pick(backup.name for backup in stored_backups(actor)), actor.pick(TENANTS)
+    require(has_room(actor))
+    client = actor.admin if actor.chance(0.5) else actor.tenant(tenant)
+    client.restore_vm(name, new_name=actor.new_name("v"), tenant=tenant)
+
+
+@step(0.7, "DrillVmBackup", "DeleteVmBackups")
+def use_foreign_backup(actor: Actor) -> None:
+    """A tenant names a backup of another's VM, which is allowed if the backup has stayed behind."""
+    vm = actor.vm(partial(stored_backups, actor))
+    backup = actor.random.choice(stored_backups(actor, vm))
+    client = actor.tenant(actor.pick({*TENANTS} - {vm.owner}))
+    if actor.chance(0.5):
+        client.delete_vm_backups([backup.id], data_lost=True)
+    else:
+        client.drill_vm_backup(backup.name, backup=backup.id, timeout_seconds=DRILL_SECONDS)
+
+
+@step(1, "UpdateVm")
+def change_start_order(actor: Actor) -> None:
+    vm, is_first = actor.vm(), actor.chance(0.5)
+    fields = {"autostart_order": int(not is_first), "autostart_delay_seconds": 10 * is_first}
+    actor.tenant(vm.owner).update_vm(VmSpec(name=vm.name, **fields), update_mask=list(fields))
