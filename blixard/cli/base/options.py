@@ -75,7 +75,7 @@ def command(
     :param prompt_if: the name of a boolean argument. The question is skipped if it is false.
     :param validate: checks the arguments before the question.
     :param resolve_arguments: queries the cluster for omitted arguments that the question must show,
-        such as the ID of the newest backup.
+        such as the ID of the newest backup. A key that it adds is available only to the question.
     :param watchable: whether the command accepts --watch. The command must only read.
     :param polled: whether --watch polls instead of waiting for the replicated state to change. Set
         it if the output comes from outside that state.
@@ -133,9 +133,12 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
     if definition.prompt:
         yes = arguments.pop("yes") or given.get("dry_run")
         yes = yes or not given.get(definition.prompt_if, True)
-        if definition.resolve_arguments is not None and not yes:
-            run_command(settings, definition.resolve_arguments, {"arguments": arguments})
-        confirm(_format_prompt(definition.prompt, arguments), yes=bool(yes))
+        if not yes:
+            resolved = dict(arguments)
+            if definition.resolve_arguments is not None:
+                run_command(settings, definition.resolve_arguments, {"arguments": resolved})
+            confirm(_format_prompt(definition.prompt, resolved), yes=False)
+            arguments = {name: resolved[name] for name in arguments}
     for warning in () if settings.quiet else pairs.warnings(given):
         sys.stderr.write(f"blixard: warning: {warning}\n")
     run_command(settings, body, arguments)

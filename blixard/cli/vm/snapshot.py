@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -16,6 +17,7 @@ from blixard.cli.base.tables import table
 from blixard.cli.base.wait import Timeout, Wait, effective_timeout
 from blixard.cli.views.records import format_time, vm_line
 from blixard.cli.vm.query import Name
+from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import Power, VmSnapshot
 
@@ -115,9 +117,24 @@ async def delete(
     session.show_result(vm, f"snapshot {snapshot} of {name} is {done}")
 
 
+async def _add_age(session: Session, arguments: dict[str, Any]) -> None:
+    session.vm = arguments["name"]
+    reply = await session.client.snapshots(arguments["name"])
+    age = _age(reply.snapshots, arguments["snapshot"])
+    arguments["age"] = age and f", which is {age} old,"
+
+
+def _age(snapshots: Iterable[VmSnapshot], name: str) -> str:
+    for snapshot in snapshots:
+        if snapshot.name == name:
+            return roughly(max(0, time.time() - snapshot.created_at_ms / 1000))
+    return ""
+
+
 @command(
     "vm snapshot revert",
-    prompt="Revert {name} to snapshot {snapshot} and discard all later changes",
+    prompt="Revert {name} to snapshot {snapshot}{age} and discard all later changes",
+    resolve_arguments=_add_age,
 )
 async def revert(
     session: Session,
@@ -149,6 +166,8 @@ async def revert(
                 name, snapshot, timeout_seconds=effective_timeout(wait_timeout)
             )
             vm = reply.vm or vm
+    if age := _age(vm.snapshots, snapshot):
+        session.print_note(f"snapshot {snapshot} is {age} old")
     done = f"reverted to {snapshot}" if wait else f"being reverted to {snapshot}"
     session.show_result(vm, f"{name} is {done}; {vm_line(vm)}" if wait else f"{name} is {done}")
 

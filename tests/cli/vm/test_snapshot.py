@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import time
 
 import pytest
 from msgspec.structs import replace
@@ -94,7 +96,8 @@ async def test_revert_sets_the_requested_power_state(
     cluster.calls.clear()
     result = await run(*SNAPSHOT, "revert", "web1", "clean", "--yes", *words)
     state = "stopped" if power is Power.STOPPED else "running"
-    assert result == (0, f"web1 is reverted to clean; web1 is {state} on n1\n", "")
+    assert result[:2] == (0, f"web1 is reverted to clean; web1 is {state} on n1\n")
+    assert re.fullmatch(r"snapshot clean is [\d.]+ \w+ old\n", result.err)
     assert cluster.names() == ["RevertVmSnapshot", "WaitVmSnapshot"]
     assert cluster.calls[0].request.power is power
 
@@ -115,7 +118,14 @@ async def test_destructive_commands_ask_for_confirmation(
     result = await run(*SNAPSHOT, action, "web1", "clean")
     assert result.code == 2
     assert result.err.endswith("? Cannot ask without a terminal\nhint: add --yes to confirm\n")
-    assert cluster.calls == []
+    assert set(cluster.names()) <= {"ListVmSnapshots"}
+
+
+async def test_the_question_before_a_revert_names_the_age(run: Run, cluster: ApiNode) -> None:
+    old = VmSnapshot(name="clean", created_at_ms=int(time.time() - 31 * 86400) * 1000)
+    cluster.answer("ListVmSnapshots", r.ListVmSnapshotsReply(snapshots=(old,)))
+    result = await run(*SNAPSHOT, "revert", "web1", "clean")
+    assert "to snapshot clean, which is 31 days old, and discard" in result.err
 
 
 async def test_unknown_snapshot_hints_at_the_list(run: Run) -> None:

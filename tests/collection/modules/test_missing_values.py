@@ -116,7 +116,7 @@ REFUSED = {
     "VM": "security_groups purge_labels",
     "VM_RECOVER": "old_disk",
     "VM_RECREATE_DISK": "volume firmware_state",
-    "VM_SNAPSHOT": "keep.prefix",
+    "VM_SNAPSHOT": "keep.prefix max_age",
     "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels",
 }
 

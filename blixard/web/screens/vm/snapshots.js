@@ -14,7 +14,7 @@ import {
   Time,
   UserText,
 } from "../../components/index.js";
-import { dateTime } from "../../lib/format.js";
+import { ago, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { isOff } from "./actions.js";
 import { CloneDialog } from "./dialogs.js";
@@ -71,7 +71,7 @@ function RevertDialog({ vm: { name }, snapshot, onClose }) {
       method="VmService/RevertVmSnapshot"
       request=${{ name, snapshot: snapshot.name, ...(power && { power }) }}
       dryRun
-      summary="Everything that the guest has written since ${dateTime(snapshot.created_at_ms)} is lost. The VM's settings stay as they are.${unchanged}"
+      summary="The snapshot was taken ${ago(snapshot.created_at_ms)}. Everything that the guest has written since ${dateTime(snapshot.created_at_ms)} is lost. The VM's settings stay as they are.${unchanged}"
       success="Reverting ${name}"
       onClose=${onClose}
     >

@@ -761,6 +761,7 @@ MODULES = {
         'name': {'type': 'str', 'required': True, 'aliases': ['vm']},
         'snapshot': {'type': 'str'},
         'state': {'type': 'str', 'default': 'present', 'choices': ['present', 'absent', 'reverted', 'pruned']},
+        'max_age': {'type': 'str'},
         'keep': {
             'type': 'dict',
             'options': {'last': {'type': 'int'}, 'within': {'type': 'str'}, 'prefix': {'type': 'str'}},

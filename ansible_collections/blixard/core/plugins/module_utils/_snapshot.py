@@ -9,7 +9,9 @@ from __future__ import annotations
 import json
 import time
 
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._snapshot_age import age_of, max_age_seconds
 
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
@@ -28,8 +30,12 @@ def ensure(client, params, check_mode):
     """
     began = time.monotonic()
     steps = {"present": _ensure_present, "absent": _ensure_absent, "reverted": _revert}
+    max_age = max_age_seconds(params)
     try:
         found = _find_snapshot(client, params)
+        age = age_of(client, found, max_age) if params["state"] != "absent" else None
+        if age and age.is_too_old:
+            found = _reject_old(client, params, found, age.text, check_mode)
         reply, texts = steps[params["state"]](client, params, found, check_mode)
     except ApiError as error:
         if not check_mode:
@@ -53,7 +59,24 @@ def ensure(client, params, check_mode):
             raise
         result.update(snapshot=waited["snapshot"], vm=waited["vm"])
     result["msg"] = _message(params, result, check_mode, time.monotonic() - began)
+    if age:
+        result["msg"] += f" (the {'replaced ' if age.is_too_old else ''}snapshot is {age.text} old)"
+        is_kept = params["state"] == "present" and not result["changed"]
+        if is_kept and params["description"] not in (None, "", found["description"]):
+            result["warnings"] = [
+                f"no snapshot was taken: {params['name']} already has the snapshot {params['snapshot']}, which is "
+                f"{age.text} old and has another description. Use a new name for each run, or set max_age"
+            ]
     return result
+
+
+def _reject_old(client: Client, params: dict, found: dict, age: str, check_mode: bool) -> dict:
+    """Refuse a revert to a snapshot that exceeds `max_age`. With state=present, begin to delete that snapshot."""
+    if params["state"] == "reverted":
+        message = f"{params['name']} was not reverted, because the snapshot {params['snapshot']} is {age} old"
+        raise ApiError("failed_precondition", message, field="max_age")
+    client.call(DELETE, _request(params, check_mode))
+    return dict(found, state="deleting")
 
 
 def _find_snapshot(client, params):

@@ -31,7 +31,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         now_ms = client.call(HEALTH, {})["now_ms"]  # the cluster's clock wrote the creation times
         for name in expired(ready, last, within_ms, now_ms):
             if name != params["snapshot"]:
-                _snapshot.ensure(client, dict(params, snapshot=name, state="absent"), check_mode)
+                _snapshot.ensure(client, dict(params, snapshot=name, state="absent", max_age=None), check_mode)
                 result["pruned"].append(name)
                 result["changed"] = True
     except ApiError as error:
@@ -55,6 +55,8 @@ def _rules(params: dict) -> tuple[int, int]:
     keep = params["keep"]
     if params["state"] not in ("present", "pruned"):
         raise ApiError("invalid_argument", "requires state=present or state=pruned", field="keep")
+    if params["state"] == "pruned" and params["max_age"] is not None:
+        raise ApiError("invalid_argument", "is not a retention rule. Use keep.within", field="max_age")
     if not params["wait"]:
         message = "requires wait=true, because old snapshots are deleted one at a time after the new one is complete"
         raise ApiError("invalid_argument", message, field="keep")

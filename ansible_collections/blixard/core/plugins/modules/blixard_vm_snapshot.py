@@ -38,6 +38,13 @@ options:
     type: str
     choices: [present, absent, reverted, pruned]
     default: present
+  max_age:
+    description:
+      - The greatest age, such as V(2h), at which an existing snapshot is used. The option guards against a snapshot
+        that an earlier run has left under the same name.
+      - With O(state=present), an older snapshot is deleted and taken again. With O(state=reverted), the task fails.
+    type: str
+    version_added: "0.18.0"
   keep:
     description:
       - Retention rules. A snapshot is deleted unless at least one rule keeps it. Set O(keep.last), O(keep.within) or both.
@@ -57,7 +64,7 @@ options:
         description: Apply the rules only to snapshots whose names begin with this text. The default is all snapshots.
         type: str
   description:
-    description: Free-form description of a new snapshot.
+    description: Free-form description of a new snapshot. An existing snapshot with another description causes a warning.
     type: str
   disk_only:
     description:
@@ -103,23 +110,26 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Take a snapshot before the upgrade
+- name: Take a snapshot before the upgrade, and replace that of an earlier upgrade
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
     description: web server 1.2
+    max_age: 10m
 
-- name: Revert to the snapshot
+- name: Revert to the snapshot, unless it is from an earlier upgrade
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
     state: reverted
+    max_age: 2h
 
 - name: Revert to the snapshot and leave the VM stopped
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
     state: reverted
+    max_age: 2h
     power: stopped
 
 - name: Delete the snapshot

@@ -162,6 +162,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "VM_RECREATE_DISK": _refuse("a lost root disk is replaced with a blank disk", "volume", "firmware_state"),
     "VM_SNAPSHOT": {
         **_refuse("the rules may delete any snapshot of the VM", "keep.prefix"),
+        **_refuse("a snapshot of any age is used", "max_age"),
         **_warn("only the other rule keeps snapshots", "keep.last", "keep.within"),
     },
     "VMS": {

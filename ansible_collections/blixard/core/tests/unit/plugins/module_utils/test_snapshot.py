@@ -7,6 +7,7 @@ from __future__ import annotations
 import pytest
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_SNAPSHOT
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
 from ansible_collections.blixard.core.plugins.module_utils._snapshot import (
     CREATE,
     DELETE,
@@ -17,6 +18,13 @@ from ansible_collections.blixard.core.plugins.module_utils._snapshot import (
 )
 from ansible_collections.blixard.core.tests.unit.api_server import error, reply
 from ansible_collections.blixard.core.tests.unit.values import options, snapshot, vm
+
+AGE = " (the snapshot is 31 days old)"
+
+
+@pytest.fixture(autouse=True)
+def clock(api):
+    api.script(HEALTH, reply({"now_ms": snapshot()["created_at_ms"] + 31 * 86_400_000}))
 
 
 def run(client, check_mode=False, **given):
@@ -32,7 +40,7 @@ def ordered(seen, changed=True, **of_vm):
 
 
 def methods(api):
-    return [request.method for request in api.requests]
+    return [request.method for request in api.requests if request.method != HEALTH]
 
 
 def test_a_new_one_is_taken_and_waited_for(api, client):
@@ -59,7 +67,8 @@ def test_one_that_is_there_is_left_alone(api, client):
     api.script(LIST, listed(snapshot()))
     result = run(client, description="another text")
     assert methods(api) == [LIST]
-    assert (result["changed"], result["msg"]) == (False, "snapshot s1 of web1 is already present")
+    assert (result["changed"], result["msg"]) == (False, "snapshot s1 of web1 is already present" + AGE)
+    assert "31 days old and has another description" in result["warnings"][0]
     assert result["diff"]["before"] == result["diff"]["after"]
 
 
@@ -113,7 +122,7 @@ def test_what_failed_after_it_was_ordered_says_that_it_was(api, client):
     [
         ("present", False, CREATE, "snapshot s1 of web1 would be taken"),
         ("absent", True, DELETE, "snapshot s1 of web1 would be deleted"),
-        ("reverted", True, REVERT, "web1 would be reverted to s1"),
+        ("reverted", True, REVERT, "web1 would be reverted to s1" + AGE),
     ],
 )
 def test_check_mode_asks_the_daemon_and_does_not_wait(api, client, state, there, method, message):
@@ -183,7 +192,7 @@ def test_reverted(api, client, power):
     assert api.of(REVERT) == [dict(name="web1", snapshot="s1", dry_run=False, **asked)]
     assert result["changed"]
     assert result["msg"].startswith("web1 reverted to s1 in ")
-    assert result["msg"].endswith(", now running")
+    assert result["msg"].endswith(", now running" + AGE)
     after = "running" if power == "as_it_was" else power
     assert result["diff"]["after"] == 'reverted_to: "s1"\npower: "{0}"\n'.format(after)
 
@@ -194,4 +203,28 @@ def test_a_revert_that_is_pending_already_is_waited_for(api, client):
     api.script(WAIT, ordered(snapshot(), changed=False))
     result = run(client, state="reverted")
     assert methods(api) == [LIST, REVERT, WAIT]
-    assert (result["changed"], result["msg"]) == (False, "web1 was already being reverted to s1")
+    assert (result["changed"], result["msg"]) == (False, "web1 was already being reverted to s1" + AGE)
+
+
+@pytest.mark.parametrize("check_mode", [False, True])
+def test_a_snapshot_beyond_max_age_is_taken_again(api, client, check_mode):
+    api.script(LIST, listed(snapshot()))
+    api.script(DELETE, ordered(snapshot("deleting")))
+    api.script(CREATE, ordered(snapshot("creating")))
+    api.script(WAIT, ordered(None), ordered(snapshot()))
+    assert not run(client, check_mode, max_age="31d")["changed"]
+    result = run(client, check_mode, max_age="30d")
+    assert methods(api) == [LIST, LIST, DELETE] + ([] if check_mode else [WAIT, CREATE, WAIT])
+    assert api.of(DELETE)[0]["dry_run"] is check_mode
+    assert result["changed"] and result["msg"].endswith("(the replaced snapshot is 31 days old)")
+
+
+@pytest.mark.parametrize(
+    ("state", "max_age", "message"),
+    [("reverted", "2h", "is 31 days old"), ("present", "0", "above 0"), ("absent", "2h", "requires state")],
+)
+def test_max_age_refuses_before_any_change(api, client, state, max_age, message):
+    api.script(LIST, listed(snapshot()))
+    with pytest.raises(ApiError, match=message):
+        run(client, state=state, max_age=max_age)
+    assert set(methods(api)) <= {LIST}
