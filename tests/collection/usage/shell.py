@@ -26,7 +26,13 @@ class Shell:
             **variables,
         }
 
-    def run(self, *command: str | Path, fails: bool = False, **variables: str) -> str:
+    def run(
+        self,
+        *command: str | Path,
+        fails: bool = False,
+        timeout: float = TIMEOUT_S,
+        **variables: str,
+    ) -> str:
         """Run a command and return its output. The command must succeed, or fail if `fails`."""
         done = subprocess.run(
             command,
@@ -36,7 +42,7 @@ class Shell:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=TIMEOUT_S,
+            timeout=timeout,
             check=False,
         )
         assert (done.returncode != 0) == fails, done.stdout[-4000:]
