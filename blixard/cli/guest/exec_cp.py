@@ -98,6 +98,12 @@ async def exec_(
         session.print_note(
             f"the program in {name} was killed because its output exceeded the limit"
         )
+    elif not result.exited:
+        raise BlixardError(
+            Code.UNAVAILABLE,
+            f"the connection ended before the program in {name} reported its exit code. "
+            "The program may have run, and may still be running",
+        )
     code = SIGNAL_EXIT_BASE + result.signal if result.signal else result.exit_code
     raise typer.Exit(code if result.exited else FAILURE_EXIT_CODE)
 

@@ -53,6 +53,12 @@ async def test_exit_code_is_255_if_the_program_did_not_run(spawn: Spawn) -> None
     assert b"did you mean web1?" in err
 
 
+async def test_a_missing_exit_code_is_reported(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ExecInVm")
+    result = await run("vm", "exec", "-n", "web1", "--", "true")
+    assert result.code == 255 and "before the program in web1 reported its exit code" in result.err
+
+
 async def test_options_reach_the_request(run: Run, cluster: ApiNode) -> None:
     words = ("vm", "exec", "-n", "--env", "A=1", "--timeout", "2m", "web1", "--", "echo", "-n")
     assert (await run(*words)).code == 0
