@@ -103,7 +103,10 @@ def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
         if is_on(vm, state.operations) or vm.state is VmState.FAILED:
             yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_UNREACHABLE
     elif _is_down(facts, vm):
-        yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_DOWN
+        if has_ha:
+            yield ProblemKind.HA_VM_DOWN
+        elif not lost_disks(vm):  # VM_DISK_LOST has the same cause and remedy.
+            yield ProblemKind.VM_DOWN
     elif vm.state is not VmState.CREATING and not (lost_disks(vm) or lost_firmware(vm)):
         yield from _classify_working(facts, vm)
     if known_damage(vm):
