@@ -74,6 +74,7 @@ def check_backups_and_tenant(reader: Reader) -> None:
     states = {name: vm["status"]["state"] for name, vm in vms.items()}
     assert states == {"web1": "running", "web1-restored": "stopped", "acme1": "stopped"}
     assert vms["web1"]["spec"]["protect"]["copies"] == 1
+    assert vms["web1"]["spec"]["ha"] == "restart"
     assert "nightly" in reader.lab.run_on("node1", "blixard vm backup schedule list")
 
     assert "quota" in output.partition("blixard vm create acme2")[2].partition("+ echo")[0]
