@@ -100,6 +100,7 @@ def _start_loop(node: InProcessNode, enforcer: NftablesEnforcer) -> SecurityGrou
             "user_data",
             "volumes",
             "pools",
+            "descriptions",
             "permits",
             "replicas",
         )

@@ -51,7 +51,7 @@ async def pause_if_requested(node: Node, cleanup: AsyncExitStack) -> None:
         if node.settings.node.name in node.state.restore_unacknowledged_by:
             run_in_background(_commit(node, AcknowledgeRestore()))  # A start needs no quorum.
     elif node.state.level >= INCARNATIONS_LEVEL:
-        await report(PrepareRestoredState(state_at_ms=state_at_ms))
+        await report(PrepareRestoredState(state_at_ms=state_at_ms, position=node.log_position()))
         await _commit(node, AcknowledgeRestore())
     elif node.state.level >= RESTORE_PAUSE_LEVEL:
         await pause()

@@ -24,6 +24,18 @@ class DataVersion(Value, frozen=True, order=True):
 UNVERSIONED = DataVersion()
 """Stands for data from before DATA_VERSIONS_LEVEL, which is older than all data with a version."""
 
+
+class HistoryGap(Value, frozen=True):
+    """The log entries that a recovery has dropped: all between `after` and a new incarnation."""
+
+    after: DataVersion
+    next_incarnation: int
+
+    def contains(self, version: DataVersion) -> bool:
+        """Return whether the entry of this version is among the dropped entries."""
+        return self.after < version and version.incarnation < self.next_incarnation
+
+
 DatedVersion = tuple[DataVersion, int]
 """A version and a Unix time in milliseconds. The time orders only copies with equal versions."""
 

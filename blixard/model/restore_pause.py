@@ -7,6 +7,7 @@ trusts the state could therefore displace or delete newer data, and waits for an
 from __future__ import annotations
 
 from blixard.model.base import Value
+from blixard.model.data_version import UNVERSIONED, DataVersion
 
 RESTORE_PAUSE_LEVEL = 21
 """Feature level from which the cluster can be paused after a state restore."""
@@ -38,9 +39,13 @@ class SetRestorePause(Value, frozen=True, tag="set_restore_pause"):
 
 
 class PrepareRestoredState(Value, frozen=True, tag="prepare_restored_state"):
-    """Reports that the log was restored in etcd. Only the first node's report resets the state."""
+    """Reports that the log was restored in etcd. Only the first node's report resets the state.
+
+    `position` is the end of the restored log.
+    """
 
     state_at_ms: int
+    position: DataVersion = UNVERSIONED
 
 
 class AcknowledgeRestore(Value, frozen=True, tag="acknowledge_restore"):

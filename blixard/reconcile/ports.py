@@ -12,6 +12,7 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams
@@ -61,6 +62,7 @@ class ReconcilePorts:
     backend: Backend
     volumes: VolumeFiles
     pools: PoolAccess
+    descriptions: Descriptions
     permits: PermitFiles
     replicas: ReplicaStore
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))

@@ -18,6 +18,7 @@ from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.balancing import BalancingRecord
+from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
@@ -119,7 +120,9 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     the retention for later deletions. No UUID is in both `vms` and `deleted_vms`.
     `host_shutdowns` holds the members that have announced a host shutdown, and have not returned.
     `devices` holds the PCI and USB devices by node, and `device_classes` the classes by name.
-    `incarnation` is the latest incarnation that a command has started, or 0.
+    `incarnation` is the latest incarnation that a recovery or a command has started, or 0.
+    `history_gaps` are the parts of the log that recoveries have dropped. `backup_position` is set
+    only in a state backup, and is the log position of that backup.
     `restore_unacknowledged_by` names the members that may still report the latest restore of etcd.
     """
 
@@ -189,6 +192,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     restore_pause: RestorePause | None = None
     restore_unacknowledged_by: tuple[str, ...] = ()
     incarnation: int = 0
+    history_gaps: tuple[HistoryGap, ...] = ()
+    backup_position: DataVersion = UNVERSIONED
     devices: HashTrieMap[str, tuple[HostDevice, ...]] = HashTrieMap()
     device_classes: HashTrieMap[str, DeviceClassRecord] = HashTrieMap()
 

@@ -17,6 +17,7 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.balancing import BalancingRecord
 from blixard.model.base import Value
+from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
@@ -127,6 +128,8 @@ class Snapshot(Value, frozen=True):
     restore_pause: RestorePause | UnsetType = UNSET
     restore_unacknowledged_by: tuple[str, ...] | UnsetType = UNSET
     incarnation: int | UnsetType = UNSET
+    history_gaps: tuple[HistoryGap, ...] | UnsetType = UNSET
+    backup_position: DataVersion | UnsetType = UNSET
     devices: dict[str, tuple[HostDevice, ...]] | UnsetType = UNSET
     device_classes: dict[str, DeviceClassRecord] | UnsetType = UNSET
 
@@ -233,6 +236,10 @@ def _tables(state: ClusterState) -> dict[str, object]:
             restore_pause=state.restore_pause or UNSET,
             restore_unacknowledged_by=state.restore_unacknowledged_by or UNSET,
             incarnation=state.incarnation or UNSET,
+            history_gaps=state.history_gaps or UNSET,
+            backup_position=UNSET
+            if state.backup_position == UNVERSIONED
+            else state.backup_position,
             devices=dict(state.devices.items()) or UNSET,
             device_classes=dict(state.device_classes.items()) or UNSET,
         )
@@ -344,6 +351,8 @@ def decode(data: bytes) -> ClusterState:
         restore_pause=snapshot.restore_pause or None,
         restore_unacknowledged_by=snapshot.restore_unacknowledged_by or (),
         incarnation=snapshot.incarnation or 0,
+        history_gaps=snapshot.history_gaps or (),
+        backup_position=snapshot.backup_position or UNVERSIONED,
         devices=HashTrieMap(snapshot.devices or {}),
         device_classes=HashTrieMap(snapshot.device_classes or {}),
     )

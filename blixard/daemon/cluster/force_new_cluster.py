@@ -31,6 +31,7 @@ from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.model.audit import AuditEvent
+from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.members import MEMBER_ID_MAX
 from blixard.model.syntax.sizes import format_bytes
@@ -38,6 +39,7 @@ from blixard.security.audit.trail import AuditTrail
 from blixard.state import audit, codec
 from blixard.state.apply import UnknownLevel
 from blixard.state.cluster import ClusterState
+from blixard.state.descriptions.history import for_backup, with_gap
 from blixard.state.nodes import force_new_cluster
 from blixard.state.nodes.incarnations import next_incarnation
 from blixard.state.nodes.state_backup import HEADER, unpack
@@ -129,6 +131,7 @@ def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
                 f"the log of {name} does not list the node as a member yet: run the recovery on "
                 "another node",
             )
+        incarnation = max(store.identity.incarnation, state.incarnation)
         return _prepare(
             settings,
             audit_log,
@@ -136,7 +139,7 @@ def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
             store.identity,
             now_ms=now_ms,
             last_entry=last,
-            state=state,
+            state=for_backup(state, DataVersion(incarnation, last.index)),
         )
     finally:
         store.close()
@@ -242,7 +245,9 @@ def _prepare(
 ) -> PreparedRecovery:
     # Derive the incarnation from the time. If two nodes are both recovered by mistake, they get
     # different incarnations and so refuse each other's connections.
-    incarnation = next_incarnation(max(identity.incarnation, state.incarnation), now_ms)
+    known = max(identity.incarnation, state.incarnation, state.backup_position.incarnation)
+    incarnation = next_incarnation(known, now_ms)
+    state = with_gap(state, state.backup_position, incarnation)
     return PreparedRecovery(
         data_dir=Path(settings.node.data_dir),
         audit_log=audit_log,

@@ -19,6 +19,8 @@ from blixard.hypervisor.networks.forwarding import PortForwarder
 from blixard.images.store import ImageStore
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import user_data_of
+from blixard.reconcile.descriptions.loop import DescriptionLoop
+from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.fencing import Fencing
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
@@ -117,6 +119,9 @@ class VmLoops:
             backend=backend,
             volumes=VolumeFiles(backend, pools),
             pools=pools,
+            descriptions=Descriptions(
+                settings.node.name, lambda: node.state, node.log_position, pools
+            ),
             permits=self._permits,
             replicas=ReplicaStore(
                 layout, backend, images.path, promotion_policy, pools.find_layout
@@ -135,6 +140,7 @@ class VmLoops:
             on_scrubbed=node.metrics.replication.scrubbed_bytes.inc,
             on_damage=node.metrics.replication.damage_found.inc,
         )
+        self._descriptions = DescriptionLoop(ports, on_failure=on_failure)
         self._volumes = VolumeLoop(ports, on_failure=on_failure)
         self._vms = ReconcileLoop(ports, on_failure=on_failure)
         self._migrations = MigrationLoop(
@@ -229,6 +235,7 @@ class VmLoops:
             pending_changes=ports.pending_changes,
             strays=self._strays,
             pools=pools,
+            descriptions=ports.descriptions,
             find_lost_disks=self._vms.find_lost_disks,
         )
 
@@ -263,6 +270,7 @@ class VmLoops:
     def _start_reconciling(self) -> None:
         self._security_groups.confirm()
         self._networks.check_all()
+        self._descriptions.start()
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
@@ -303,6 +311,7 @@ class VmLoops:
                 self._devices,
             )
             for loop in (
+                self._descriptions,
                 self._streams,
                 self._live_copies,
                 self._pools,

@@ -64,6 +64,16 @@ class StorageDriver(Protocol):
         Base images, and disks with a temporary name, are omitted.
         """
 
+    async def load_description(
+        self, pool: PoolRecord, node: str, name: str, run: BlockingRunner
+    ) -> bytes:
+        """Return the content of a description in a pool; b'' if there is none."""
+
+    async def save_description(
+        self, pool: PoolRecord, node: str, name: str, content: bytes, run: BlockingRunner
+    ) -> None:
+        """Replace a description atomically, or remove it for b''. Its disk need not exist."""
+
     async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
         """Return the processes on any host that have a disk open for writing.
 

@@ -40,6 +40,8 @@
         old-<id>/<name>.qcow2  the volumes that a VM left here when it failed over
       standby/
         <uuid>/                the replica of another node's VM; see blixard.replication.index
+      descriptions/
+        <kind>-<id>.json       the records of the data above; see blixard.reconcile.descriptions
 
     <pool>/blixard-shared-<id>/ or blixard-local-<id>-<node>/
       vms/<uuid>/
@@ -48,6 +50,7 @@
         snapshots-<epoch>.state  shared pool; see blixard.reconcile.vm.takeover
       volumes/<uuid>.qcow2     a volume
       standby/<uuid>/          a replica, in a local pool; see blixard.replication.locations
+      descriptions/            the records of the pool's root disks and volumes
       nodes/<node>.<token>     lets other nodes verify that they mount the same file system
       nodes/<node>.lock        lets other nodes verify that they see this node's file locks
       images.note              the image directory that the disks of a shared pool refer to
@@ -262,6 +265,11 @@ class Layout:
         self.vms = data / "vms"
         self.volumes = data / "volumes"
         self.replicas = data / "standby"
+        self.descriptions = data / "descriptions"
+
+    def description(self, name: str) -> Path:
+        """Return the path of a description."""
+        return self.descriptions / f"{name}.json"
 
     def vm(self, uuid: str) -> VmFiles:
         """Return the paths of a VM's files."""

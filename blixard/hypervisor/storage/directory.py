@@ -17,7 +17,7 @@ from blixard.hypervisor.disks import bitmap_files, changes, nbd, qemu_nbd, volum
 from blixard.hypervisor.disks.clone import allocated_bytes
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.snapshot_ids import release_id
-from blixard.hypervisor.host import locks, pools
+from blixard.hypervisor.host import description_files, locks, pools
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.hypervisor.host.layout import UUID, Layout, root_of
@@ -41,6 +41,18 @@ class DirectoryDriver:
     ) -> list[ListedDisk]:
         with file_errors(f"listing the disks in {pool.spec.path}"):
             return sorted(await run(partial(_list_disks, Layout(root_of(pool, node)))))
+
+    async def load_description(
+        self, pool: PoolRecord, node: str, name: str, run: BlockingRunner
+    ) -> bytes:
+        layout = Layout(root_of(pool, node))
+        content: bytes = await run(partial(description_files.load, layout, name))
+        return content
+
+    async def save_description(
+        self, pool: PoolRecord, node: str, name: str, content: bytes, run: BlockingRunner
+    ) -> None:
+        await run(partial(description_files.save, Layout(root_of(pool, node)), name, content))
 
     async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
         with file_errors(f"examining the locks of {path}"):

@@ -24,7 +24,13 @@ from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.host import rbd_names
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.layout import UUID, draft_path
-from blixard.hypervisor.storage import rbd_bases, rbd_fencing, rbd_retired, rbd_state
+from blixard.hypervisor.storage import (
+    rbd_bases,
+    rbd_descriptions,
+    rbd_fencing,
+    rbd_retired,
+    rbd_state,
+)
 from blixard.hypervisor.storage.copying import ExtentReader, base_bytes, first_error
 from blixard.hypervisor.storage.rbd_health import RbdHealth
 from blixard.hypervisor.storage.rbd_images import QEMU_LIMITS, QEMU_SANDBOX, RbdImage, list_images
@@ -107,6 +113,16 @@ class RbdDriver:
             for name in names
             if name.kind != rbd_names.BASE and UUID.fullmatch(name.key)
         )
+
+    async def load_description(
+        self, pool: PoolRecord, node: str, name: str, run: BlockingRunner
+    ) -> bytes:
+        return await rbd_descriptions.load(self._pool_connection(pool), name)
+
+    async def save_description(
+        self, pool: PoolRecord, node: str, name: str, content: bytes, run: BlockingRunner
+    ) -> None:
+        await rbd_descriptions.save(self._pool_connection(pool), name, content)
 
     async def clients(self, path: str, run: BlockingRunner) -> set[DiskClient]:
         return await rbd_fencing.list_clients(self.image(path))

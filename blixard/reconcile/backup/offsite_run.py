@@ -47,6 +47,7 @@ from blixard.reconcile.backup.offsite_retention import BucketRetention
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.scheduler.backup.offsite import lock_until, retained_ids
+from blixard.state.descriptions.history import for_backup
 from blixard.state.nodes.state_backup import pack
 from blixard.state.replication.recovery_points import needs_recovery
 from blixard.state.vm.live_copy import backups_in_use
@@ -217,7 +218,8 @@ class _Run:
         return len(new & self._stored)
 
     def _back_up_state(self) -> None:
-        state, now_ms = self._ports.state(), self._ports.now_ms()
+        position = self._ports.log_position()  # first, because the log advances in another thread
+        state, now_ms = for_backup(self._ports.state(), position), self._ports.now_ms()
         directory, writer = self._directory, self._writer
         label = cluster_state.StateBackupLabel(state.cluster_id, backup_id(now_ms, writer.token))
         cluster_state.write_state_backup(directory, writer, label, pack(state))

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.standby import LoseStandby, ReplicaFault
 from blixard.reconcile.replication.old_disk_bases import old_disk_bases
@@ -85,6 +86,7 @@ class ReplicationTargetLoop:
         self._check_permit(peer, uuid, epoch)
         ports, state = self._ports, self._ports.state()
         pool_id = ports.pools.id_of(replica_pool(state, state.vms[uuid], ports.node))
+        await ports.descriptions.before_change(DataRef(DataKind.REPLICA, uuid))
         await ports.replicas.place(uuid, pool_id, unless=partial(self._is_recorded_complete, uuid))
         return partial(self._serve, peer, uuid, epoch)
 

@@ -28,6 +28,7 @@ _STEPS_NEEDING_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
 _STEPS_NEEDING_SLOT = {Step.DEFINE, Step.UPDATE, Step.GROW_DISK, Step.START, Step.REMOVE}
 _STEPS_WRITING_DISKS = {*_STEPS_NEEDING_IMAGE, Step.UPDATE, Step.GROW_DISK, Step.CLONE}
 _STEPS_OPENING_DISKS = {*_STEPS_NEEDING_IMAGE, Step.UPDATE, Step.CLONE, Step.RESTORE}
+_STEPS_NEEDING_DESCRIPTION = {*_STEPS_WRITING_DISKS, Step.RESTORE, Step.RECOVER}
 
 
 class Admission:
@@ -92,6 +93,8 @@ class Admission:
             yield
 
     async def _confirm(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
+        if step in _STEPS_NEEDING_DESCRIPTION:
+            await self._ports.descriptions.before_vm_change(record)
         # Confirm right before the step that the pools are usable and that shared disks still belong
         # to this node, because fetching the image may have taken a long time.
         if step in _STEPS_WRITING_DISKS:

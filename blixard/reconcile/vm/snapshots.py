@@ -174,6 +174,7 @@ class SnapshotReconciler:
                     _check_firmware(record, self._ports.state().level)
                     await FirmwareFiles.of(self._ports, record).require("snapshotted")
                     await self._require_all_volumes(record)
+                    await self._ports.descriptions.before_vm_change(record)
                     paths = self._ports.pools.paths
                     async with claim_snapshot_name(backend, paths, record, snapshot):
                         await backend.snapshot_create(

@@ -155,6 +155,8 @@ class _VolumeWorker:
         # During a live copy, the guest can use the volume before its file exists.
         if is_reserved and vm is not None and (vm.recovering or not vm.live_copy):
             return  # The volume's revision changes when the activity has provided the file.
+        if volume.report.size_mib < volume.size_mib:
+            await self._ports.descriptions.before_volume_change(volume)
         size_mib = volume.size_mib if is_reserved else await files.ensure_exists(volume)
         if size_mib < volume.size_mib:
             await files.grow(volume, self._attached_vm)

@@ -14,6 +14,7 @@ from blixard.images.remote.fetch import Downloader
 from blixard.model.image import CatalogEntry
 from blixard.model.requests import TransportStatusReply
 from blixard.observability.diagnostics import Diagnostics
+from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.host.stray_loop import StrayLoop
 from blixard.reconcile.images.replicas import ImageReplicas
@@ -128,6 +129,7 @@ class GuestPorts:
     pending_changes: PendingChanges
     strays: StrayLoop
     pools: PoolAccess
+    descriptions: Descriptions
     find_lost_disks: Callable[[str], Awaitable[None]]
 
     async def power_off(self, uuid: str) -> None:

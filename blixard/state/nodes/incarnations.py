@@ -5,9 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.model.data_version import DataVersion
 from blixard.model.replicated import commands as c
 from blixard.model.restore_pause import AcknowledgeRestore, PrepareRestoredState, RaiseIncarnation
 from blixard.state.cluster import ClusterState
+from blixard.state.descriptions.history import with_gap
 from blixard.state.ha.arming import after_disaster_recovery
 from blixard.state.nodes.restore_pause import new_pause
 from blixard.state.nodes.state_restore import restored
@@ -35,10 +37,10 @@ def prepare_restored_state(
     state = replace(
         after_disaster_recovery(restored(state)),
         enrolments=HashTrieMap(),
-        incarnation=next_incarnation(state.incarnation, command.at_ms),
         restore_unacknowledged_by=tuple(sorted(state.members)),
     )
-    return state, ""
+    known = max(state.incarnation, body.position.incarnation)
+    return with_gap(state, body.position, next_incarnation(known, command.at_ms)), ""
 
 
 def acknowledge_restore(
@@ -54,4 +56,6 @@ def raise_incarnation(
 ) -> tuple[ClusterState, str]:
     """Start an incarnation above that of another site. The members stay connected."""
     incarnation = next_incarnation(max(state.incarnation, body.above), command.at_ms)
+    if body.above > state.incarnation:  # The other site may have written to a shared pool.
+        return with_gap(state, DataVersion(body.above), incarnation), ""
     return replace(state, incarnation=incarnation), ""

@@ -32,6 +32,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.model.image import ImageFormat
@@ -47,6 +48,8 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.observability.pool_metrics import PoolMetrics
+from blixard.reconcile.descriptions.loop import DescriptionLoop
+from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
@@ -248,6 +251,12 @@ class Host:
             backend=self.backend,
             volumes=VolumeFiles(self.backend, pools),
             pools=pools,
+            descriptions=Descriptions(
+                self.name,
+                lambda: self.log.state,
+                lambda: DataVersion(1, self.log.applied.value),
+                pools,
+            ),
             permits=self.permits,
             replicas=ReplicaStore(
                 self.layout,
@@ -312,6 +321,8 @@ class Host:
         self.target_loop = ReplicationTargetLoop(standbys, on_failure=self.defects.append)
         self.source_loop.start()
         self.target_loop.start()
+        self.descriptions = DescriptionLoop(ports, on_failure=self.defects.append)
+        self.descriptions.start()
         self.vms.start()
         self.migration_loop.start()
         self.plans.start()
@@ -328,6 +339,7 @@ class Host:
         await self.plans.close()
         await self.migration_loop.close()
         await self.vms.close()
+        await self.descriptions.close()
         await self.backend.close()
         assert not self.defects, self.defects
 

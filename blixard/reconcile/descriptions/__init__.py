@@ -1,0 +1,1 @@
+"""Keeps the descriptions of a node's data up to date. Start reading at `writer`."""

@@ -1,0 +1,1 @@
+"""Derives descriptions from the state (`content`), and compares their age (`history`)."""
