@@ -31,9 +31,10 @@ def save(layout: Layout, name: str, content: bytes) -> None:
 
 
 def list_described(data: Layout) -> list[DataRef]:
-    """Return the data that has a description in a data directory. The data need not exist."""
+    """Return the guest data that is described in a data directory, even if the data is gone."""
     names = (path.stem.partition("-") for path in data.descriptions.glob("*.json"))
-    return sorted(DataRef(DataKind(kind), key) for kind, _, key in names if kind in set(DataKind))
+    kinds = set(DataKind) - {DataKind.NODE}
+    return sorted(DataRef(DataKind(kind), key) for kind, _, key in names if kind in kinds)
 
 
 def find(data: Layout, ref: DataRef) -> FoundData | None:

@@ -19,7 +19,7 @@ async def load(connection: CephConnection, name: str) -> bytes:
         return await _rados(connection, "getomapval", name, "-")
     except CephError as error:
         # rados has no error number for a missing key.
-        if error.errno == errno.ENOENT or (not error.errno and not await _has(connection, name)):
+        if error.errno == errno.ENOENT or "No such key" in error.message:
             return b""
         raise
 
@@ -28,17 +28,12 @@ async def save(connection: CephConnection, name: str, content: bytes) -> None:
     """Implement `StorageDriver.save_description`."""
     if content:
         await _rados(connection, "setomapval", name, stdin=content)
-    elif await _has(connection, name):
-        await _rados(connection, "rmomapkey", name)
-
-
-async def _has(connection: CephConnection, name: str) -> bool:
+        return
     try:
-        return name.encode() in (await _rados(connection, "listomapkeys")).split()
+        await _rados(connection, "rmomapkey", name)
     except CephError as error:
         if error.errno != errno.ENOENT:
             raise
-        return False
 
 
 async def _rados(

@@ -59,6 +59,15 @@ class DataRef(Value, frozen=True, order=True):
 NODE_DATA = DataRef(DataKind.NODE, "data")
 
 
+def local_name(ref: DataRef, cluster_id: str) -> str:
+    """Return the name of a description in a data directory.
+
+    A host that has lost its log can start as a new cluster, which must not replace the records of
+    the former cluster. Each cluster therefore has its own description of the node.
+    """
+    return f"{ref.kind}-{cluster_id}" if ref == NODE_DATA else ref.name
+
+
 class SharedRecords(Value, frozen=True):
     """The records that VMs refer to or are restricted by, without the reports of nodes."""
 

@@ -20,6 +20,7 @@ from blixard.model.replicated.descriptions import (
     FoundData,
     decode,
     encode,
+    local_name,
 )
 from blixard.reconcile.pools.access import PoolAccess
 
@@ -38,7 +39,9 @@ class DescriptionStore:
             return await self._read_in_pool(await self._available_pool(ref.pool), ref)
         data = self._pools.paths.data
         with file_errors("reading a description"):
-            return decode(await in_thread(partial(description_files.load, data, ref.name)))
+            return decode(
+                await in_thread(partial(description_files.load, data, self._local_name(ref)))
+            )
 
     async def write(self, ref: DataRef, description: Description | None) -> None:
         """Replace a description whatever its version is. None removes the description."""
@@ -49,7 +52,9 @@ class DescriptionStore:
             await driver.save_description(pool, paths.node, ref.name, content, run)
         else:
             with file_errors("writing a description"):
-                await in_thread(partial(description_files.save, paths.data, ref.name, content))
+                await in_thread(
+                    partial(description_files.save, paths.data, self._local_name(ref), content)
+                )
 
     async def has_data(self, ref: DataRef) -> bool:
         """Return whether the data itself exists."""
@@ -80,6 +85,9 @@ class DescriptionStore:
         with file_errors("listing the data directory"):
             found = await in_thread(partial(description_files.find_all, self._pools.paths.data))
         return [replace(data, description=await self.read(data.ref)) for data in found]
+
+    def _local_name(self, ref: DataRef) -> str:
+        return local_name(ref, self._pools.paths.state.cluster_id)
 
     async def _scan_pool(self, pool: PoolRecord) -> list[FoundData]:
         found = []

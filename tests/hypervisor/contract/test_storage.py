@@ -208,3 +208,14 @@ async def test_a_writer_is_a_client_until_it_closes_the_disk(store: Store) -> No
         (client,) = await driver.clients(path, in_thread)
     assert client.host == ("" if store.pool.spec.capabilities.files else "127.0.0.1")
     assert not await driver.clients(path, in_thread)
+
+
+async def test_descriptions_are_replaced_and_removed(store: Store) -> None:
+    driver, pool = store.driver, store.pool
+    assert await driver.load_description(pool, "n1", "vm-1", in_thread) == b""
+    await driver.save_description(pool, "n1", "vm-1", b"", in_thread)
+    await driver.save_description(pool, "n1", "vm-2", b"other", in_thread)
+    for content in (b"long\n" * 50_000, b"short", b""):
+        await driver.save_description(pool, "n1", "vm-1", content, in_thread)
+        assert await driver.load_description(pool, "n1", "vm-1", in_thread) == content
+    assert await driver.load_description(pool, "n1", "vm-2", in_thread) == b"other"

@@ -14,6 +14,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import MemberState, Role
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.members import MemberRole
+from blixard.state.descriptions.history import for_backup
 from blixard.state.nodes.state_backup import pack, unpack
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.memory_members import MemoryMember
@@ -178,8 +179,9 @@ async def test_state_backup_round_trips_and_contains_no_secret(node: InProcessNo
     request = r.BackupStateRequest()
     parts = [part.data async for part in node.stream("MemberService/BackupState", request)]
     content = b"".join(parts)
-    assert (content, b"hunter2" in content) == (pack(node.state), False)
-    assert unpack(content) == node.state
+    state = for_backup(node.state, node.node.log_position())
+    assert (content, b"hunter2" in content) == (pack(state), False)
+    assert unpack(content) == state
     for damaged in (content[:-1], content[:-1] + bytes([content[-1] ^ 1]), b"", content[5:]):
         with pytest.raises(ValueError, match="the file is"):
             unpack(damaged)

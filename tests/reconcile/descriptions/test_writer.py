@@ -1,0 +1,136 @@
+"""When a node writes a description, and what happens if it cannot or must not."""
+
+from __future__ import annotations
+
+import errno
+import threading
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.hypervisor.host import description_files
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.data_version import DataVersion
+from blixard.model.pool import PoolSpec
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, DataKind, DataRef
+from blixard.model.replicated.pools import PutPool
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.state.descriptions.content import VOLATILE_VM_FIELDS
+from tests.support.clusters.in_process_hosts import Hosts
+from tests.support.waiting import until
+
+
+@pytest.fixture
+async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
+    monkeypatch.setattr("blixard.reconcile.descriptions.loop.RETRY_SECONDS", 0.05)
+    hosts = Hosts(tmp_path, 1)
+    await hosts.start()
+    yield hosts
+    await hosts.stop()
+
+
+def change(hosts: Hosts, vm: VmRecord, **changes: object) -> None:
+    revision = hosts.state.vms[vm.uuid].revision
+    hosts.commit(c.ChangeVm(uuid=vm.uuid, expect_revision=revision, **changes))
+
+
+async def set_power(hosts: Hosts, vm: VmRecord, power: Power) -> VmRecord:
+    change(hosts, vm, power=c.PowerOrder(power=power, force=power is Power.STOPPED))
+    await hosts.until(lambda: hosts.state.vms[vm.uuid].settled)
+    return hosts.state.vms[vm.uuid]
+
+
+async def delete(hosts: Hosts, vm: VmRecord) -> None:
+    revision = hosts.state.vms[vm.uuid].revision
+    hosts.commit(c.DeleteVm(uuid=vm.uuid, expect_revision=revision))
+    await hosts.until(lambda: vm.uuid not in hosts.state.vms)
+
+
+def test_volatile_fields_exist() -> None:
+    assert set(VmRecord.__struct_fields__) > VOLATILE_VM_FIELDS
+
+
+async def test_a_step_writes_first_and_only_after_a_change(hosts: Hosts) -> None:
+    await hosts["n1"].descriptions.close()
+    vm, descriptions = await hosts.vm(), hosts["n1"].vm_ports.descriptions
+    ref = DataRef(DataKind.VM, vm.uuid)
+    assert (await descriptions.store.read(ref)).vm.spec == vm.spec
+    await set_power(hosts, vm, Power.STOPPED)
+    await descriptions.update(ref)  # The node has reported the machine layout since.
+    before = await descriptions.store.read(ref)
+    await set_power(hosts, vm, Power.RUNNING)
+    await descriptions.update(ref)
+    assert await descriptions.store.read(ref) == before
+
+
+async def test_data_is_described_once_all_nodes_are_upgraded(hosts: Hosts) -> None:
+    hosts.log.state = replace(hosts.state, level=DESCRIPTIONS_LEVEL - 1)
+    vm, store = await hosts.vm(), hosts["n1"].vm_ports.descriptions.store
+    ref = DataRef(DataKind.VM, vm.uuid)
+    (found,) = (found for found in await store.scan() if found.ref == ref)
+    assert (found.is_disk, found.description) == (True, None)
+    hosts.commit(c.ActivateLevel(level=c.FEATURE_LEVEL))
+    await until(lambda: store.read(ref))
+
+
+@pytest.mark.parametrize("newer", [{"version": DataVersion(2, 1)}, {"cluster_id": "another"}])
+async def test_a_newer_description_is_kept(hosts: Hosts, newer: dict[str, object]) -> None:
+    host, vm = hosts["n1"], await hosts.vm()
+    ref, store = DataRef(DataKind.VM, vm.uuid), host.vm_ports.descriptions.store
+    await host.stop()
+    description = replace(await store.read(ref), **newer)
+    await store.write(ref, description)
+    change(hosts, vm, spec=replace(vm.spec, description="changed"))
+    await host.start()
+    assert not await host.vm_ports.descriptions.update(ref)
+    assert await store.read(ref) == description
+
+    host.layout.description(ref.name).write_bytes(b'{"cluster_id": "\xff')
+    assert (await until(lambda: store.read(ref))).vm.spec.description == "changed"
+
+
+async def test_a_full_disk_refuses_a_start_but_no_stop_or_deletion(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(path: Path, content: bytes) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    vm = await hosts.vm()
+    monkeypatch.setattr(description_files, "write_private", fail)
+    change(hosts, vm, spec=replace(vm.spec, labels={"tier": "web"}))
+    assert (await set_power(hosts, vm, Power.STOPPED)).state is VmState.STOPPED
+    change(hosts, vm, power=c.PowerOrder(power=Power.RUNNING))
+    await hosts.until(lambda: "writing a description" in hosts.state.vms[vm.uuid].report.message)
+    assert not await hosts.running(vm.uuid)
+    await delete(hosts, vm)
+    await hosts.vm("undescribed")
+
+
+async def test_a_write_that_hangs_in_a_pool_blocks_no_step(
+    hosts: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def hang(layout: Layout, name: str, content: bytes) -> None:
+        if layout is not hosts["n1"].layout:
+            released.wait()
+        save(layout, name, content)
+
+    released, save = threading.Event(), description_files.save
+    monkeypatch.setattr("blixard.reconcile.descriptions.writer.POOL_WAIT_SECONDS", 0.05)
+    monkeypatch.setattr(description_files, "save", hang)
+    spec = PoolSpec(name="fast", path=str(tmp_path), plain_directory=True)
+    hosts.commit(PutPool(spec=spec, id="a" * 16))
+    await hosts.until(lambda: bool(hosts.state.pools["fast"].verified))
+    try:
+        vm = await hosts.vm(pool="fast")
+        change(hosts, vm, spec=replace(vm.spec, description="latest"))
+        assert (await set_power(hosts, vm, Power.STOPPED)).state is VmState.STOPPED
+    finally:
+        released.set()
+    await until(
+        lambda: hosts["n1"].vm_ports.descriptions.store.scan("fast"),
+        holds=lambda found: found[0].description.vm.spec.description == "latest",
+    )
