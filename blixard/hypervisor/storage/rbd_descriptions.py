@@ -18,8 +18,13 @@ async def load(connection: CephConnection, name: str) -> bytes:
     try:
         return await _rados(connection, "getomapval", name, "-")
     except CephError as error:
-        # rados has no error number for a missing key.
-        if error.errno == errno.ENOENT or "No such key" in error.message:
+        if error.errno == errno.ENOENT:
+            return b""
+        # rados has no error number for a missing key, so confirm that cause.
+        if (
+            not error.errno
+            and name.encode() not in (await _rados(connection, "listomapkeys")).split()
+        ):
             return b""
         raise
 

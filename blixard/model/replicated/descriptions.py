@@ -14,6 +14,7 @@ from blixard.model.base import Value
 from blixard.model.data_version import DataVersion
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.network import NetworkRecord
+from blixard.model.operation import OperationRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
@@ -86,11 +87,12 @@ class SharedRecords(Value, frozen=True):
 class Description(Value, frozen=True, omit_defaults=True):
     """The records of some data, as `node` knew them at `version`.
 
-    Power requests, reports and the progress of replication cause no new description, so those parts
-    of a record can be out of date.
+    Reports, deletion requests, and the progress of migrations and replication cause no new
+    description, so those parts of a record can be out of date.
 
     :param vm: the VM of disks or of a replica. An old disk has its VM while that VM exists.
     :param volumes: the volumes of `vm`, or the described volume.
+    :param migration: the operation that `vm.moving` names.
     :param deleted: set instead of `vm` for the retained disks of a deleted VM.
     :param shared: set only for `NODE_DATA`.
     """
@@ -100,6 +102,7 @@ class Description(Value, frozen=True, omit_defaults=True):
     version: DataVersion
     vm: VmRecord | None = None
     volumes: tuple[VolumeRecord, ...] = ()
+    migration: OperationRecord | None = None
     deleted: DeletedVmRecord | None = None
     old_disk: OldDiskRecord | None = None
     shared: SharedRecords | None = None

@@ -11,14 +11,11 @@ from contextlib import suppress
 from operator import is_
 from weakref import WeakValueDictionary
 
-from msgspec.structs import replace
-
 from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.descriptions import (
     DESCRIPTIONS_LEVEL,
     NODE_DATA,
-    DataKind,
     DataRef,
     Description,
 )
@@ -61,17 +58,6 @@ class Descriptions:
         """Return whether a description may record changes that the current state does not know."""
         return history.is_newer(self._state(), description, self.position())
 
-    async def accept(self, ref: DataRef) -> None:
-        """Make a newer description part of the history, once the records account for its data."""
-        async with self._lock(ref):
-            stored = await self.store.read(ref)
-            if stored is not None and self.is_newer(stored):
-                self._stored.pop(ref, None)
-                stored = replace(stored, cluster_id=self._state().cluster_id)
-                await self.store.write(ref, replace(stored, version=self.position()))
-                is_volume = ref.kind is DataKind.VOLUME and stored.volumes
-                self.on_pending(ref, stored.volumes[0].name if is_volume else "")
-
     async def before_vm_change(self, vm: VmRecord) -> None:
         """Call `before_change` for all of a VM's data."""
         for ref in (NODE_DATA, *content.vm_refs(vm)):
@@ -90,14 +76,17 @@ class Descriptions:
         Raises only if an outdated description of guest data stays in the data directory. A missing
         description misleads nobody, and a full pool must not prevent a failover.
         """
-        if self.is_current(ref, volume_name):
+        if self.is_current(ref, volume_name) or self._suffices(
+            self._stored.get(ref), ref, volume_name
+        ):
             return
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(POOL_WAIT_SECONDS if ref.pool else None):
                     await self.update(ref, volume_name)
         except BlixardError:
-            if not ref.pool and ref != NODE_DATA and await self.store.read(ref) is not None:
+            stored = None if ref.pool or ref == NODE_DATA else await self.store.read(ref)
+            if stored is not None and not self._suffices(stored, ref, volume_name):
                 raise
         finally:
             self.on_pending(ref, volume_name)
@@ -146,6 +135,10 @@ class Descriptions:
             return False
         await self.store.write(ref, None)
         return True
+
+    def _suffices(self, stored: Description | None, ref: DataRef, volume_name: str) -> bool:
+        wanted = self._wanted(ref, volume_name)
+        return bool(stored and wanted and content.has_same_records(stored, wanted))
 
     def _wanted(self, ref: DataRef, volume_name: str) -> Description | None:
         return content.describe(self._state(), self._node, self.position(), ref, volume_name)

@@ -34,6 +34,7 @@ from blixard.model.operation import (
     OperationState,
     Progress,
 )
+from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.ceph_fencing import prepare_new_clients
@@ -136,6 +137,8 @@ class MigrationSource:
         if abort_reason(operation, vm):
             await self._abort_before_sending()
             return
+        with suppress(BlixardError):  # A VM must be able to leave a node whose disk is full.
+            await self._ports.vms.descriptions.before_change(DataRef(DataKind.VM, vm.uuid))
         # Record that sending begins. This increments the migration's `turn` counter, so the state
         # machine refuses any earlier command that is still in flight. Otherwise a delayed command
         # could make the target prepare again, and that would destroy a guest that has already

@@ -93,7 +93,7 @@ class Admission:
             yield
 
     async def _confirm(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
-        if step in _STEPS_NEEDING_DESCRIPTION:
+        if step in _STEPS_NEEDING_DESCRIPTION and not record.deleting:
             await self._ports.descriptions.before_vm_change(record)
         # Confirm right before the step that the pools are usable and that shared disks still belong
         # to this node, because fetching the image may have taken a long time.

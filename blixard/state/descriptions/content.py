@@ -25,12 +25,12 @@ VOLATILE_VM_FIELDS = frozenset(
     {
         *("power", "power_generation", "stop_force", "stop_timeout_seconds", "action", "revert"),
         *("revision", "report", "since_ms", "live_change", "awaited_addresses", "unexamined"),
-        *("moving", "standbys", "recovery", "recent_backups", "root_disk_created", "crash"),
+        *("standbys", "recovery", "recent_backups", "root_disk_created", "crash"),
         *("armed_epoch", "failover_ages_ms", "handover", "failover_attempt", "ceph_clients"),
         *("deleting", "retention_seconds", "live_copy"),
     }
 )
-"""The fields of `VmRecord` whose changes cause no new description."""
+"""The fields of `VmRecord` that `has_same_records` ignores."""
 _VOLATILE_DEFAULTS = {f.name: f.default for f in fields(VmRecord) if f.name in VOLATILE_VM_FIELDS}
 
 
@@ -80,6 +80,13 @@ def describe(
 
 
 def has_same_content(one: Description, other: Description) -> bool:
+    """Like `has_same_records`, but also compare the desired power, for which no step waits."""
+    if one.vm and other.vm and one.vm.power is not other.vm.power and not other.vm.deleting:
+        return False
+    return has_same_records(one, other)
+
+
+def has_same_records(one: Description, other: Description) -> bool:
     """Return whether two descriptions differ only in their versions and in volatile fields."""
     return _content(one) == _content(other)
 
@@ -112,7 +119,12 @@ def _by_key(table: Mapping[Any, T]) -> tuple[T, ...]:
 def _with_vm(description: Description, state: ClusterState, vm: VmRecord | None) -> Description:
     if vm is None:
         return description
-    return replace(description, vm=_without_plaintext(vm), volumes=volumes_of(state, vm))
+    return replace(
+        description,
+        vm=_without_plaintext(vm),
+        volumes=volumes_of(state, vm),
+        migration=state.operations.get(vm.moving or ""),
+    )
 
 
 def _without_plaintext(vm: VmRecord) -> VmRecord:
@@ -125,6 +137,7 @@ def _content(description: Description) -> object:
     lasting = replace(
         description,
         version=UNVERSIONED,
+        migration=None,
         vm=vm and replace(vm, **_VOLATILE_DEFAULTS),
         volumes=tuple(
             replace(volume, revision=0, report=VolumeReport(), deleting=False)

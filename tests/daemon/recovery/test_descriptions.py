@@ -43,7 +43,7 @@ async def test_shared_disks_from_creation_to_purge(cluster: OperatedCluster) -> 
     own = stored(cluster, f"node-{cluster.state.cluster_id}")["node2"].shared
     assert (own.pools[0].id, own.images[0].name) == (cluster.state.pools["shared"].id, "tiny")
 
-    await cluster.run("cluster retention 1d")
+    await cluster.run("cluster retention --keep 1d")
     await cluster.run("vm delete web --force")
     await cluster.until(lambda: all(found.deleted for found in stored(cluster, vm).values()))
     assert len(stored(cluster, vm)) == 2

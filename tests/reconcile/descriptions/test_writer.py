@@ -34,19 +34,18 @@ async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
 
 
 def change(hosts: Hosts, vm: VmRecord, **changes: object) -> None:
-    revision = hosts.state.vms[vm.uuid].revision
-    hosts.commit(c.ChangeVm(uuid=vm.uuid, expect_revision=revision, **changes))
+    vm = hosts.state.vms[vm.uuid]
+    hosts.commit(replace(c.ChangeVm(vm.uuid, vm.revision, vm.spec), **changes))
 
 
 async def set_power(hosts: Hosts, vm: VmRecord, power: Power) -> VmRecord:
-    change(hosts, vm, power=c.PowerOrder(power=power, force=power is Power.STOPPED))
+    change(hosts, vm, power=power, stop_force=power is Power.STOPPED)
     await hosts.until(lambda: hosts.state.vms[vm.uuid].settled)
     return hosts.state.vms[vm.uuid]
 
 
 async def delete(hosts: Hosts, vm: VmRecord) -> None:
-    revision = hosts.state.vms[vm.uuid].revision
-    hosts.commit(c.DeleteVm(uuid=vm.uuid, expect_revision=revision))
+    hosts.commit(c.DeleteVm(uuid=vm.uuid, stop_force=True, stop_timeout_seconds=0))
     await hosts.until(lambda: vm.uuid not in hosts.state.vms)
 
 
@@ -63,12 +62,13 @@ async def test_a_step_writes_first_and_only_after_a_change(hosts: Hosts) -> None
     await descriptions.update(ref)  # The node has reported the machine layout since.
     before = await descriptions.store.read(ref)
     await set_power(hosts, vm, Power.RUNNING)
-    await descriptions.update(ref)
     assert await descriptions.store.read(ref) == before
+    await descriptions.update(ref)
+    assert (await descriptions.store.read(ref)).vm.power is Power.RUNNING
 
 
 async def test_data_is_described_once_all_nodes_are_upgraded(hosts: Hosts) -> None:
-    hosts.log.state = replace(hosts.state, level=DESCRIPTIONS_LEVEL - 1)
+    hosts.log.machine.state = replace(hosts.state, level=DESCRIPTIONS_LEVEL - 1)
     vm, store = await hosts.vm(), hosts["n1"].vm_ports.descriptions.store
     ref = DataRef(DataKind.VM, vm.uuid)
     (found,) = (found for found in await store.scan() if found.ref == ref)
@@ -93,17 +93,20 @@ async def test_a_newer_description_is_kept(hosts: Hosts, newer: dict[str, object
     assert (await until(lambda: store.read(ref))).vm.spec.description == "changed"
 
 
-async def test_a_full_disk_refuses_a_start_but_no_stop_or_deletion(
+async def test_a_full_disk_refuses_only_the_start_of_a_changed_vm(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(path: Path, content: bytes) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
     vm = await hosts.vm()
+    await set_power(hosts, vm, Power.STOPPED)
+    await hosts["n1"].vm_ports.descriptions.before_vm_change(vm)
     monkeypatch.setattr(description_files, "write_private", fail)
+    assert (await set_power(hosts, vm, Power.RUNNING)).state is VmState.RUNNING
     change(hosts, vm, spec=replace(vm.spec, labels={"tier": "web"}))
     assert (await set_power(hosts, vm, Power.STOPPED)).state is VmState.STOPPED
-    change(hosts, vm, power=c.PowerOrder(power=Power.RUNNING))
+    change(hosts, vm, power=Power.RUNNING)
     await hosts.until(lambda: "writing a description" in hosts.state.vms[vm.uuid].report.message)
     assert not await hosts.running(vm.uuid)
     await delete(hosts, vm)
