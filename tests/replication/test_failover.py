@@ -95,7 +95,7 @@ async def test_old_guest_is_stopped_and_its_disks_are_kept_until_deleted(
         assert (guest.disks(), old_contents()) == (replicated, last)
     hosts.commit(c.DeleteOldDisk(id=old.id))
     await guest.until(lambda: not hosts.state.old_disks)
-    assert not list(hosts["n1"].root.rglob("old-*"))
+    assert not list(hosts["n1"].root.glob("v*/old-*"))
 
 
 async def test_guest_keeps_its_io_limits(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> None:

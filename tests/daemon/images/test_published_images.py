@@ -20,6 +20,7 @@ from blixard.model.errors import BlixardError
 from tests.support.images.published_formats import make_all
 from tests.support.network.web_server import file, web_server
 from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
+from tests.support.storage.file_contents import file_contents
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
@@ -104,7 +105,7 @@ async def test_a_second_run_downloads_and_converts_nothing(daemon: DaemonProcess
         second = await run_playbook(daemon, *tasks)
     assert " changed=5 " in first and " changed=0 " in second
     assert [request.headers["x-key"] for request in server.requests] == ["k3y-k3y"]
-    kept = b"".join(path.read_bytes() for path in daemon.data_dir.rglob("*") if path.is_file())
+    kept = b"".join(file_contents(daemon.data_dir).values())
     for secret in ("pa55-w0rd", "k3y-k3y"):
         assert secret not in first + daemon.log and secret.encode() not in kept
 

@@ -31,6 +31,7 @@ from tests.support.network.web_server import (
     web_server,
 )
 from tests.support.security.certificates import certificates
+from tests.support.storage.file_contents import file_contents
 
 MIB = 1 << 20
 CONTENT = random.Random(2).randbytes(3 * MIB) + bytes(2 * MIB) + b"end" * MIB
@@ -205,7 +206,7 @@ async def test_credentials_are_sent_only_to_their_server_and_not_stored(
     for request in vendor.requests:
         assert (request.headers["authorization"], request.headers["x-key"]) == (basic, "k3y-k3y")
     assert not {"authorization", "x-key"} & set(mirror.requests[0].headers)
-    stored = b"".join(item.read_bytes() for item in trusting.root.rglob("*") if item.is_file())
+    stored = b"".join(file_contents(trusting.root).values())
     for secret in ("wörd", "k3y-k3y", basic[6:]):
         assert secret.encode() not in stored and secret not in repr(trusting.state)
 

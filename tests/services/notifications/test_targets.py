@@ -26,6 +26,7 @@ from tests.support.notifications import (
     WebhookServer,
 )
 from tests.support.security.certificates import certificates
+from tests.support.storage.file_contents import file_contents
 
 MAIL = NotificationTargetSpec(
     name="mail", smtp_host="127.0.0.1", sender="a@example.com", recipients=("b@example.com",)
@@ -107,7 +108,7 @@ async def test_secrets_are_stored_encrypted_and_never_shown(
     )
     exported = await empty.call("ClusterService/ExportPlaybook", r.ExportPlaybookRequest())
     await empty.stop()
-    files = [path.read_bytes() for path in empty.root.rglob("*") if path.is_file()]
+    files = file_contents(empty.root).values()
     await empty.start()
 
     stored = b"".join((*files, codec.encode(empty.state), repr((shown, listed, exported)).encode()))

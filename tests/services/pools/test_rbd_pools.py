@@ -24,6 +24,7 @@ from blixard.state import codec
 from blixard.state.pools.fencing import takeover_blocker
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
+from tests.support.storage.file_contents import file_contents
 
 pytestmark = pytest.mark.slow
 
@@ -56,7 +57,7 @@ async def test_a_pool_reports_its_capacity_and_stores_its_key_encrypted(
     assert empty.state.pools["ceph"].reports["n1"].free_mib > 1024
     assert rbd_pool.key not in created.after
     assert rbd_pool.key.encode() not in codec.encode(empty.state)
-    stored = b"".join(path.read_bytes() for path in empty.root.rglob("*") if path.is_file())
+    stored = b"".join(file_contents(empty.root).values())
     assert b"driver=rbd" in stored
     assert rbd_pool.key.encode() not in stored
     assert not (await put(empty, spec, rbd_pool.key + "\n")).changed
