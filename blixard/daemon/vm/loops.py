@@ -140,7 +140,9 @@ class VmLoops:
             on_scrubbed=node.metrics.replication.scrubbed_bytes.inc,
             on_damage=node.metrics.replication.damage_found.inc,
         )
-        self._descriptions = DescriptionLoop(ports, on_failure=on_failure)
+        self._descriptions = DescriptionLoop(
+            ports.node, ports.state, ports.watch, ports.descriptions, on_failure=on_failure
+        )
         self._volumes = VolumeLoop(ports, on_failure=on_failure)
         self._vms = ReconcileLoop(ports, on_failure=on_failure)
         self._migrations = MigrationLoop(

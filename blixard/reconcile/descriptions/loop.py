@@ -12,11 +12,11 @@ from blixard.aiokit.pacing import paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
+from blixard.aiokit.watermark import Watch
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, NODE_DATA, DataRef
 from blixard.reconcile.descriptions.changes import changed_data
 from blixard.reconcile.descriptions.writer import Descriptions
-from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
@@ -29,43 +29,52 @@ class DescriptionLoop:
     """Runs until closed. Each pool has its own queue, so that a hung pool delays no other."""
 
     def __init__(
-        self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]
+        self,
+        node: str,
+        state: Callable[[], ClusterState],
+        watch: Watch,
+        descriptions: Descriptions,
+        *,
+        on_failure: Callable[[BaseException], None],
     ) -> None:
-        self._ports = ports
+        self._node = node
+        self._state = state
+        self._watch = watch
+        self._descriptions = descriptions
         self._on_failure = on_failure
         self._queues: dict[str, _Queue] = {}
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loop. The node must have caught up with the log."""
-        self._ports.descriptions.on_pending = self._enqueue
+        self._descriptions.on_pending = self._enqueue
         self._tasks.append(
             spawn_restarting(self._watch_state, name="descriptions", on_failure=self._on_failure)
         )
 
     async def close(self) -> None:
         """Stop after the current writes. The daemon's next start continues."""
-        self._ports.descriptions.on_pending = lambda ref, volume_name: None
+        self._descriptions.on_pending = lambda ref, volume_name: None
         await cancel_all(*self._tasks)
 
     async def _watch_state(self) -> None:
-        ports, seen = self._ports, ClusterState()
+        seen = ClusterState()
         try:
-            found = dict.fromkeys((NODE_DATA, *await ports.descriptions.store.list_described()), "")
+            found = dict.fromkeys((NODE_DATA, *await self._descriptions.store.list_described()), "")
         except BlixardError as error:
             _log.warning("failed to list the descriptions", error=str(error))
             found = {NODE_DATA: ""}
-        async for _ in ports.watch():
-            if (state := ports.state()).level >= DESCRIPTIONS_LEVEL:
-                for ref, volume_name in (found | changed_data(seen, state, ports.node)).items():
+        async for _ in self._watch():
+            if (state := self._state()).level >= DESCRIPTIONS_LEVEL:
+                for ref, volume_name in (found | changed_data(seen, state, self._node)).items():
                     self._enqueue(ref, volume_name)
                 found, seen = {}, state
 
     def _enqueue(self, ref: DataRef, volume_name: str) -> None:
-        if self._ports.descriptions.is_current(ref, volume_name):
+        if self._descriptions.is_current(ref, volume_name):
             return
         if ref.pool not in self._queues:
-            queue = self._queues[ref.pool] = _Queue(self._ports.descriptions)
+            queue = self._queues[ref.pool] = _Queue(self._descriptions)
             task = spawn_restarting(
                 lambda: paced_in_background(queue.run()),
                 name="description writer",

@@ -32,6 +32,7 @@ from blixard.model.replicated.commands import (
     SNAPSHOT_MIGRATION_LEVEL,
     AdvanceOperation,
 )
+from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
@@ -161,6 +162,8 @@ class MigrationTarget:
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)
         remove_stale_sockets(operation)
+        with suppress(BlixardError):  # The guest is here already, and the loop repeats the write.
+            await self._ports.vms.descriptions.before_change(DataRef(DataKind.VM, vm.uuid))
         await keep_replica(self._ports.vms, vm)
         await restore_snapshots(self._ports.vms, vm)
         total = operation.progress.bytes_total

@@ -321,7 +321,9 @@ class Host:
         self.target_loop = ReplicationTargetLoop(standbys, on_failure=self.defects.append)
         self.source_loop.start()
         self.target_loop.start()
-        self.descriptions = DescriptionLoop(ports, on_failure=self.defects.append)
+        self.descriptions = DescriptionLoop(
+            ports.node, ports.state, ports.watch, ports.descriptions, on_failure=self.defects.append
+        )
         self.descriptions.start()
         self.vms.start()
         self.migration_loop.start()
