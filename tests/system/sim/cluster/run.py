@@ -30,7 +30,7 @@ from blixard.model.errors import BlixardError
 from tests.support.simulation import threads
 from tests.support.simulation.loop import VirtualLoop, current_process
 from tests.system.sim.cluster.actor import Actor, NotApplicableError, current_actor
-from tests.system.sim.cluster.checks.ending import ViolationError, check_ending, eventually
+from tests.system.sim.cluster.checks.ending import ViolationError, check_ending, wait_for_steps
 from tests.system.sim.cluster.plan import PlannedStep
 from tests.system.sim.cluster.requests import describe
 from tests.system.sim.cluster.world import World
@@ -144,7 +144,7 @@ class _Run:
                     break
                 self._begin(Actor(world, planned))
             world.faults_ended.set()
-            eventually(world, "a step never ends", lambda: map(str, self._running))
+            wait_for_steps(world, self._running)
             check_ending(world)
 
     def _begin(self, actor: Actor) -> None:
@@ -157,7 +157,7 @@ class _Run:
         pause = _PAUSES_SECONDS[actor.planned.number % len(_PAUSES_SECONDS)]
         # An outage lasts long, and would otherwise take up most steps of a run.
         threads.sleep(pause * 5 ** len(self._world.faulty))
-        eventually(self._world, "a step never ends", lambda: map(str, self._world.exclusive))
+        wait_for_steps(self._world, self._world.exclusive)
 
     def _act(self, actor: Actor) -> None:
         current_actor.set(actor)

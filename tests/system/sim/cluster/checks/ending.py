@@ -5,7 +5,7 @@ The functions block, and run in a simulated thread.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -17,12 +17,14 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
+from blixard.state.activities.traits import pending_clones
 from tests.support.simulation import threads
 from tests.system.sim.cluster.checks.losses import disk_keys
 from tests.system.sim.cluster.world import STORE, World
 
 PATIENCE_SECONDS = 700
 """The product waits up to ten minutes for a host, or before it removes staged files."""
+_STALL_SECONDS = 200
 
 
 class ViolationError(Exception):
@@ -44,6 +46,30 @@ def eventually(world: World, rule: str, pending: Callable[[], Iterator[str]]) ->
         threads.sleep(0.5 + waited / 5)
 
 
+def wait_for_steps(world: World, steps: Sequence[object]) -> None:
+    """Wait until a list of running steps is empty."""
+    began_at = world.elapsed
+
+    def pending() -> Iterator[str]:
+        if steps and world.elapsed - began_at > _STALL_SECONDS:
+            _cancel_damaged_copies(world, world.client_of(world["node1"]))
+        return map(str, steps)
+
+    eventually(world, "a step never ends", pending)
+
+
+def _cancel_damaged_copies(world: World, client: Client) -> None:
+    """A live restore from a damaged backup, and all work behind it, waits for the operator."""
+    for vm in world.state.vms.values() if world.has_damaged_store else ():
+        if vm.live_copy and vm.live_copy.status.error and not vm.deleting:
+            clones = pending_clones(world.state, vm)
+            for name in (each.name for each in (vm, *clones) if each.spec.deletion_protection):
+                client.update_vm(VmSpec(name=name), update_mask=["deletion_protection"])
+            for clone in clones:
+                client.delete_vm(clone.name, force=True)
+            client.cancel_live_copy(vm.name, discard_writes=True)
+
+
 def check_ending(world: World) -> None:
     """Check a cluster whose faults and steps have ended."""
     client = world.client_of(world["node1"])
@@ -61,6 +87,7 @@ def check_ending(world: World) -> None:
 
 def _operations(world: World, client: Client) -> Iterator[str]:
     state = world.state
+    _cancel_damaged_copies(world, client)
     for name in state.schedules:
         client.delete_backup_schedule(name)
     for vm in state.vms.values():
@@ -69,8 +96,6 @@ def _operations(world: World, client: Client) -> Iterator[str]:
                 client.update_vm(VmSpec(name=vm.name), update_mask=["deletion_protection"])
             yield f"{vm.name} is protected"
         elif vm.live_copy:
-            if vm.live_copy.status.error and world.has_damaged_store and not vm.deleting:
-                client.cancel_live_copy(vm.name, discard_writes=True)
             yield f"{vm.name} has the live copy {vm.live_copy.status}"
     for operation in (*state.operations.values(), *state.backup_operations.values()):
         if not operation.ended or getattr(operation, "leftovers", ()):
