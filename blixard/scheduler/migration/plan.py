@@ -131,7 +131,8 @@ def _migration_mode(vm: VmRecord, request: MigrationRequest) -> MigrationWay:
             )
         return MigrationWay.OFFLINE
     if not request.offline:
-        if reason := devices.live_migration_blocker(vm):
+        is_paused = effective_power(vm) is Power.PAUSED
+        if reason := devices.live_migration_blocker(vm, is_paused=is_paused):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="offline")
         return MigrationWay.LIVE
     if effective_power(vm) is Power.PAUSED:

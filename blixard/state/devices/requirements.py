@@ -76,13 +76,14 @@ def _describe_missing(state: ClusterState, vm: VmRecord, node: str, name: str) -
     return f"node {node} has no free device of class {name} (a stopped VM keeps its devices)"
 
 
-def live_migration_blocker(vm: VmRecord) -> str:
+def live_migration_blocker(vm: VmRecord, *, is_paused: bool = False) -> str:
     """Return why the devices of a VM prevent its live migration, or ''."""
     if not vm.has_devices:
         return ""
+    resume = f"'blixard vm resume {vm.name}' and " if is_paused else ""
     return (
         f"VM {vm.name} has host devices, so its guest must stop to leave node {vm.node}: run "
-        f"'blixard vm migrate {vm.name} --offline'"
+        f"{resume}'blixard vm migrate {vm.name} --offline'"
     )
 
 

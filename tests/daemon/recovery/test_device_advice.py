@@ -79,6 +79,9 @@ async def test_drain_migration_revert_and_clone(cluster: OperatedCluster) -> Non
     await cluster.run("node uncordon node1")
     await cluster.assert_runs_with("web", data)
 
+    await cluster.run("vm pause web")
+    assert "'blixard vm resume web' and" in await cluster.run("vm migrate web", code=1)
+    await cluster.run("vm resume web")
     assert "migrate web --offline" in await cluster.run("vm migrate web", code=1)
     await cluster.run("node cordon node2")
     assert "is cordoned" in await cluster.run("vm migrate web", code=1)
