@@ -62,11 +62,19 @@ def record_old_disk(
         name=vm.name,
         node=node,
         at_ms=state.clock_ms,
-        volumes={state.volumes[name].uuid: name for name in sorted(volumes)},
+        volumes={uuid: f"replaced-{uuid}" for uuid in _replaced_volumes(state, vm)}
+        | {state.volumes[name].uuid: name for name in sorted(volumes)},
         tenant=vm.tenant,
         origin=_origin(state, vm) if state.level >= OLD_DISK_RETURN_LEVEL else UNSET,
     )
     return _put(state, record)
+
+
+def _replaced_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
+    """Return the UUIDs of the volumes that a restore has yet to delete on the VM's node."""
+    if state.level < c.ACTIVITIES_LEVEL or not vm.restoring or vm.restoring.host_is_off:
+        return ()
+    return vm.restoring.volumes
 
 
 def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
@@ -74,6 +82,8 @@ def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
     # A replica is never newer than its source, whatever the clocks of the nodes say.
     data_at_ms = max(data_at_ms, 0, *(replica.taken_at_ms for replica in vm.kept_standbys))
     is_partial = state.level >= c.ACTIVITIES_LEVEL and vm_activities.has_partial_disks(state, vm)
+    # The node may have the backup's volumes, but still the root disk from before the restore.
+    may_be_mixed = vm.restoring and vm.restoring.backup and _replaced_volumes(state, vm)
     return OldDiskOrigin(
         data_at_ms=vm.recovery.copy_at_ms if vm.recovery and vm.recovering else data_at_ms,
         pools={
@@ -83,7 +93,7 @@ def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
         },
         image_sha256=vm.image_sha256,
         disk_bytes=vm.disk_bytes,
-        is_damaged=is_partial or bool(known_damage(vm)),
+        is_damaged=is_partial or bool(may_be_mixed or known_damage(vm)),
         verification=lasting_verdict(vm, "the VM left the disks before they were verified"),
     )
 

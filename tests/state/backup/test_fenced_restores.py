@@ -15,6 +15,7 @@ from blixard.model.volume import VolumeRecord
 from blixard.scheduler.backup import restores
 from blixard.services.authz.actions import command_actions
 from blixard.services.replication.fencing import Fence
+from blixard.state.backup.restores import remove_replaced_vm
 from blixard.state.cluster import ClusterState
 from tests.state.migration.test_operations import (
     TO_TARGET,
@@ -70,6 +71,14 @@ def test_old_node_loses_the_run_permit_and_keeps_its_disks(state: ClusterState) 
     report = c.ReportVm(uuid=VM, report=VmReport(state=VmState.RUNNING))
     assert refused(after, report, "n1").code is Code.PERMISSION_DENIED
     assert refused(after, restore(state, "n2"), "n2").code is Code.CONFLICT
+
+
+def test_old_disk_gets_the_volumes_that_a_pending_restore_replaces(state: ClusterState) -> None:
+    pending = Restoring(id="first", store="nas", backup="b", volumes=("v-old",))
+    state = replace(with_vm(told(state, SILENT), restoring=pending), level=c.ACTIVITIES_LEVEL)
+    (old,) = remove_replaced_vm(state, restore(state)).old_disks.values()
+    assert old.volumes == {"v-old": "replaced-v-old", "v-data": "data"}
+    assert old.is_damaged
 
 
 def test_replacing_a_running_vm_on_its_own_node_is_refused(state: ClusterState) -> None:
