@@ -17,10 +17,9 @@ from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools import disks, fencing
-from blixard.state.replication.last_copies import is_needed
+from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
-from blixard.state.vm.disk_damage import known_damage
 
 FREE_SPACE_MIN = 0.1
 
@@ -173,7 +172,8 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     """Advise no deletion while the VM may need the disk. The VM's own problem names a return."""
     if disk.awaited:
         return f"wait until node {disk.node} has ended the guest and listed the old disk's files"
-    if is_needed(state, disk) or (disk.vm in state.vms and known_damage(state.vms[disk.vm])):
+    vm = state.vms.get(disk.vm)
+    if is_needed(state, disk) or (vm and disks_at_risk_reason(state, vm)):
         return "keep the old disk until the VM's current disks are known to be intact"
     remedy = (
         "save the data that you need from the files in 'blixard vm old-disk list', then run "

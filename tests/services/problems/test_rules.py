@@ -330,6 +330,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_disk_damaged", "vm/web", "accept the damage", [CORRUPT]),
     ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), CORRUPT]),
     ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), lose_root_disk]),
+    ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), lose("n1")]),
     ("vm_down", "vm/web", "make the pool available",
      [without_ha, on_pool, lambda world: world.add_pool(problem="gone")]),
     ("vm_unreachable", "vm/web", "web --host-is-off', which loses", [without_ha, lose("n1")]),
