@@ -29,6 +29,8 @@ from blixard.services.registry import check_feature_levels
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 
+_TOKEN_CHANGES = (r.CreateTokenRequest, r.RevokeTokenRequest, r.CreateEnrolmentRequest)
+_CATCH_UP_SECONDS = 2.0
 LEADER_TIMEOUT_SECONDS = 30.0
 """How long to keep looking for a leader if the caller set no deadline."""
 
@@ -207,7 +209,9 @@ class Router:
                     return await self._pipeline.unary(call)
                 if status.leader:
                     check_feature_levels(self._node_ctx.state, call)
-                    return await self._peers.unary(status.leader, call)
+                    reply = await self._peers.unary(status.leader, call)
+                    await self._apply_token_change(call)
+                    return reply
                 raise BlixardError(
                     Code.UNAVAILABLE,
                     f"{self._node_ctx.node} has no leader: the node is partitioned from the "
@@ -222,6 +226,13 @@ class Router:
                 await self._wait_for_new_leader(
                     status, min(seconds_left, error.retry_after or _RETRY_SECONDS)
                 )
+
+    async def _apply_token_change(self, call: Call) -> None:
+        """Catch up with the leader, because the caller's next call is authenticated locally."""
+        if isinstance(call.request, _TOKEN_CHANGES):
+            with suppress(BlixardError, TimeoutError):  # The change is committed in any case.
+                async with asyncio.timeout(_CATCH_UP_SECONDS):
+                    await self._node_ctx.consensus.read_index()
 
     async def _run_as_leader(self, call: Call) -> Value:
         """Run a forwarded call as leader. If this node is not the leader, the sender retries."""
