@@ -12,7 +12,7 @@ from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
 from blixard.model.volume import MIB
-from blixard.services.problems.facts import Facts
+from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -162,7 +162,10 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             severity=severity,
             summary=summary,
             detail=detail,
-            remedy=facts.privileged(_old_disk_remedy(facts.state, disk)),
+            # A former tenant's view lacks the volumes that the remedy depends on.
+            remedy=_old_disk_remedy(facts.state, disk)
+            if facts.tenants is None
+            else ASK_ADMINISTRATOR,
             node=disk.node,
             tenant=disk.owner,
         )

@@ -83,3 +83,19 @@ async def test_a_wait_replies_with_the_vm_that_has_met_its_conditions(
     monkeypatch.setattr("blixard.services.vm.wait._Waiter.close", delete_meanwhile)
     reply = await cluster.client.wait_vm("web", [WaitCondition.RUNNING])
     assert [disk.volume for disk in reply.vm.spec.disks] == ["web-data"]
+
+
+async def test_a_follower_knows_a_token_when_it_confirms_the_creation(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_hosts("node2")
+    follower = cluster["node2"].context
+    read_index, known = follower.consensus.read_index, set[str]()
+
+    async def catch_up() -> None:
+        await read_index()
+        known.update(token.name for token in follower.state.tokens.values())
+
+    monkeypatch.setattr(follower.consensus, "read_index", catch_up)
+    await cluster.run("token create --name deploy --role viewer", node="node2")
+    assert "deploy" in known

@@ -484,6 +484,13 @@ def test_the_certificate_of_a_replaced_ca_is_listed_until_it_is_revoked() -> Non
     assert after(token(1, 400, ca_sha256="old", revoked=True)).problems() == []
 
 
+def test_a_former_tenant_sees_its_old_disk_of_a_vm_with_a_volume() -> None:
+    volume = VolumeRecord(name="data", uuid="v", node="n1", size_mib=1)
+    world = after(old_disk(tenant="acme"), put("volumes", "data", volume))
+    world.change_vm(spec=replace(world.vm().spec, disks=(DiskSpec(volume="data"),)))
+    assert [problem.subject for problem in world.problems("acme")] == ["old-disk/1a"]
+
+
 def test_the_pool_of_another_tenant_is_hidden() -> None:
     world = after(lambda world: world.add_pool(tenant="acme", problem="gone"))
     assert [problem.subject for problem in world.problems("acme")] == ["pool/nas"]
