@@ -8,7 +8,7 @@ block lists of one backup. Start with `blixard.backups.directory` (file layout) 
 Writing a backup proceeds as follows:
 
 1. `BackupStores.open_store` starts a thread for the job. A separate process does the file IO
-   (`blixard.backups.store_io`).
+   and the work on the data (`blixard.backups.store_io`).
 2. The job takes a lease (`blixard.backups.lease`), which keeps pruning from removing the packs
    that the new backup reuses.
 3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.

@@ -6,38 +6,36 @@ marker file can mark a pack as damaged, or as retired (about to be removed by pr
 
 from __future__ import annotations
 
-import errno
-import os
 import time
-from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Protocol, TypeVar
 
 from blixard.backups import marks
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.index import ChunkIndex
 from blixard.backups.index_repair import IndexRepair
-from blixard.backups.pack_reader import PackReader
-from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry, StoredChunk
-from blixard.backups.store_io.path import StorePath
+from blixard.backups.pack_reader import (
+    TO_DAEMON,
+    VERIFY_ONLY,
+    Batch,
+    Destination,
+    PackReader,
+)
+from blixard.backups.pack_writer import PackWriter, Publisher
+from blixard.backups.packs import (
+    DIGEST_BYTES,
+    CorruptDataError,
+    PackEntry,
+)
+from blixard.backups.store_io.tasks import (
+    TASK_CHUNKS,
+    EncodeChunks,
+    Output,
+)
 
-T = TypeVar("T")
-_ReadPack = Callable[[str, Sequence[PackEntry]], dict[bytes, T]]
 _Groups = list[tuple[str, list[PackEntry]]]
 
-RESERVE_BYTES = 8 << 20
-"""Space that writers leave free, because pruning writes new packs before it frees old packs."""
 _RESCAN_SECONDS = 5.0
-
-
-class Publisher(Protocol):
-    """Adds files to a store: a lease on a directory, or a writer to a bucket."""
-
-    token: str
-    """The random start of the names of this writer's packs."""
-
-    def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
-        """Write a file atomically."""
 
 
 class ChunkStore:
@@ -59,9 +57,8 @@ class ChunkStore:
         self.pack_sizes: dict[str, int] = {}
         self.intact_packs: set[str] = set()
         self.written_bytes = 0
-        self.reserve_bytes = RESERVE_BYTES
         self._reused_packs: set[str] = set()
-        self._pack, self._packs_written = PackBuilder(directory.cipher), 0
+        self.writer = PackWriter(directory, lease, self._on_pack_written)
         self.verify_reused = False
         self.reader = PackReader(directory, self._on_pack_damaged)
         self._index_repair = IndexRepair(directory, index)
@@ -71,8 +68,8 @@ class ChunkStore:
         self.rescan()
 
     def close(self) -> None:
-        """Close the packs. Chunks that were not flushed are lost."""
-        self.reader.close()
+        """End the job. Chunks that were not flushed may be lost."""
+        self.writer.close()
         # The reader refers back to this object, which therefore lives until a garbage collection.
         self.pack_sizes, self.intact_packs = {}, set()
 
@@ -131,7 +128,7 @@ class ChunkStore:
     def missing(self, digests: Sequence[bytes]) -> set[bytes]:
         """Return the digests of the chunks that cannot be reused from the store."""
         self.directory.heartbeat()
-        missing_digests = set(digests) - self._pack.entries.keys()
+        missing_digests = set(digests).difference(self.writer.unflushed)
         for pack, entries in self._group_by_pack(self.intact_packs, list(missing_digests)):
             wanted = [entry for entry in entries if entry.digest in missing_digests]
             if wanted and self._can_reuse(pack, wanted):
@@ -142,12 +139,14 @@ class ChunkStore:
     def packs_of(self, digests: Sequence[bytes]) -> set[str]:
         """Return packs that together hold the chunks, preferring intact packs.
 
-        The result can include the pack that is being filled.
+        The result can include packs that are not flushed yet.
 
         :raises CorruptDataError: if a chunk is in no pack.
         """
-        remaining = set(digests) - self._pack.entries.keys()
-        packs = set() if remaining.issuperset(digests) else {self._next_pack_name()}
+        unflushed = self.writer.unflushed
+        remaining = set(digests).difference(unflushed)
+        packs = {unflushed[digest] for digest in digests if digest in unflushed}
+        assert all(packs), "a chunk is still being encoded"
         for pack, entries in self._group_by_pack(self.pack_sizes, list(remaining)):
             if found := remaining.intersection(entry.digest for entry in entries):
                 packs.add(pack)
@@ -156,50 +155,30 @@ class ChunkStore:
             raise CorruptDataError("has chunks that are missing or damaged")
         return packs
 
-    def add(self, chunks: Mapping[bytes, bytes | memoryview]) -> None:
+    def add(self, chunks: Mapping[bytes, bytes]) -> None:
         """Add the chunks that the store does not have yet.
 
         `chunks` maps each digest to its data. The added chunks are durable after `flush`.
         """
         missing = self.missing(list(chunks))
-        for digest, chunk in chunks.items():
-            if digest in missing:
-                self.put(digest, chunk)
+        new = [digest for digest in chunks if digest in missing]
+        for start in range(0, len(new), TASK_CHUNKS):
+            digests = new[start : start + TASK_CHUNKS]
+            self.writer.encode(EncodeChunks(digests, [chunks[digest] for digest in digests]))
 
-    def put(self, digest: bytes, chunk: bytes | memoryview) -> None:
-        """Add a chunk to the current pack, even if another pack has it."""
-        if digest not in self._pack.entries:
-            self._pack.add(digest, chunk)
-            if self._pack.is_full:
-                self.flush()
-
-    def put_stored(self, chunks: Mapping[bytes, StoredChunk]) -> None:
-        """Add chunks as `put` does. They come from `read_stored` of a store with the same key."""
-        for digest, chunk in chunks.items():
-            if digest not in self._pack.entries:
-                self._pack.add_stored(digest, chunk)
-                if self._pack.is_full:
-                    self.flush()
+    def repack(self, pack: str, entries: Sequence[PackEntry]) -> bool:
+        """Add the chunks of a pack that no intact pack provides; return whether all were intact."""
+        digests = [entry.digest for entry in entries if entry.digest not in self.writer.unflushed]
+        wanted = set(digests).difference(*self._read_packs(self.intact_packs, digests, VERIFY_ONLY))
+        unique = list({each.digest: each for each in entries if each.digest in wanted}.values())
+        for batch in self.reader.stream([(pack, unique)], Destination(Output.HOLD)):
+            self.writer.add_held((digest, chunk.entry.length) for digest, chunk in batch.items())
+            wanted.difference_update(batch)
+        return not wanted
 
     def flush(self) -> None:
-        """Write the pack that is being filled."""
-        assert self._lease is not None, "a writer holds a lease"
-        if not self._pack.entries:
-            return
-        self.directory.heartbeat()
-        name = self._next_pack_name()
-        parts = self._pack.parts(name)
-        size, free = sum(map(len, parts)), self.directory.free_bytes()
-        if free is not None and free < size + self.reserve_bytes:
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        self._packs_written += 1
-        self._lease.publish(self.directory.pack_path(name), parts)
-        self.index.add(name, size, self._pack.entries.values())
-        self.pack_sizes[name] = size
-        self.intact_packs.add(name)
-        self._reused_packs.add(name)
-        self.written_bytes += size
-        self._pack = PackBuilder(self.directory.cipher)
+        """Make the added chunks durable."""
+        self.writer.flush()
 
     def drop_damaged(self) -> bool:
         """Stop reusing the packs that have been marked as damaged since the last scan.
@@ -229,67 +208,57 @@ class ChunkStore:
 
     def read(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the requested chunks that can be read, each verified."""
-        chunks = {
-            digest: self._pack.chunk(digest) for digest in digests if digest in self._pack.entries
-        }
-        flushed = [digest for digest in digests if digest not in chunks]
-        return chunks | _collect(self.stream(flushed))
-
-    def read_stored(self, digests: Sequence[bytes]) -> dict[bytes, StoredChunk]:
-        """Return the stored form of the flushed chunks that can be read, each verified."""
-        return _collect(self._read_flushed(digests, self.reader.read_stored))
-
-    def read_from(
-        self, pack_names: Collection[str], digests: Sequence[bytes]
-    ) -> dict[bytes, bytes]:
-        """Return the requested chunks that can be read from the packs in `pack_names`."""
-        return _collect(self._read_packs(pack_names, digests, self.reader.read))
-
-    def stream(self, digests: Sequence[bytes]) -> Iterator[dict[bytes, bytes]]:
-        """Yield each flushed chunk that can be read once, in small batches in the packs' order."""
-        return self._read_flushed(digests, self.reader.read)
+        batches = self.stream(digests, TO_DAEMON)
+        return {digest: chunk.data for batch in batches for digest, chunk in batch.items()}
 
     def doubtful(self, digests: Sequence[bytes]) -> set[bytes]:
         """Return the chunks that are in no pack, or only in packs that are marked as damaged."""
         self.directory.heartbeat()
-        return set(digests).difference(
-            entry.digest
-            for pack, entry in self.index.find(digests)
-            if pack in self.pack_sizes and pack not in self._damaged_packs
-        )
+        joined = b"".join(digests)
+        return {
+            joined[at : at + DIGEST_BYTES]
+            for packs, offsets in self.index.locate(joined).items()
+            if not any(
+                pack in self.pack_sizes and pack not in self._damaged_packs for pack in packs
+            )
+            for at in offsets
+        }
 
-    def _read_flushed(
-        self, digests: Sequence[bytes], read_pack: _ReadPack[T]
-    ) -> Iterator[dict[bytes, T]]:
-        missing = yield from self._read_packs(self.pack_sizes, digests, read_pack)
+    def stream(self, digests: Sequence[bytes], destination: Destination) -> Iterator[Batch]:
+        """Yield each chunk that can be read once, in small batches in the packs' order."""
+        if not self.writer.unflushed.keys().isdisjoint(digests):
+            self.flush()
+        missing = yield from self._read_packs(self.pack_sizes, digests, destination)
         may_rescan = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
         # This reader has no lease, so pruning may have moved the missing chunks to new packs.
         # Rescan to find those packs.
         while missing and self._lease is None and may_rescan:
             self.rescan()
             wanted = list(missing)
-            missing = yield from self._read_packs(self.pack_sizes, wanted, read_pack)
+            missing = yield from self._read_packs(self.pack_sizes, wanted, destination)
             if len(missing) == len(wanted):
                 self._last_futile_rescan_at, may_rescan = time.monotonic(), False
         if missing and self._index_repair.rebuild_if_wrong(missing, self.pack_sizes):
-            yield from self._read_packs(self.pack_sizes, list(missing), read_pack)
+            yield from self._read_packs(self.pack_sizes, list(missing), destination)
 
     def _read_packs(
-        self, pack_names: Collection[str], digests: Sequence[bytes], read_pack: _ReadPack[T]
-    ) -> Generator[dict[bytes, T], None, set[bytes]]:
+        self, pack_names: Collection[str], digests: Sequence[bytes], destination: Destination
+    ) -> Generator[Batch, None, set[bytes]]:
         """Yield batches of chunks, and return the digests of the chunks that no pack provided."""
         missing, other_copies = set(digests), self._group_by_pack(pack_names, digests)
         while missing and other_copies:
             first_copies, other_copies = _split_copies(other_copies, missing)
-            for pack, entries in self.reader.prefetching(first_copies):
-                chunks = read_pack(pack, entries)
+            for chunks in self.reader.stream(first_copies, destination):
                 missing.difference_update(chunks)
                 yield chunks
         return missing
 
-    def _next_pack_name(self) -> str:
-        assert self._lease is not None, "a writer holds a lease"
-        return f"{self._lease.token}-{self._packs_written:06x}"
+    def _on_pack_written(self, name: str, size: int, entries: list[PackEntry]) -> None:
+        self.index.add(name, size, entries)
+        self.pack_sizes[name] = size
+        self.intact_packs.add(name)
+        self._reused_packs.add(name)
+        self.written_bytes += size
 
     def _group_by_pack(
         self, pack_names: Collection[str], digests: Sequence[bytes]
@@ -308,7 +277,7 @@ class ChunkStore:
         if (
             self.verify_reused
             and not is_own_pack
-            and len(self.reader.read(pack, entries)) < len(entries)
+            and self.reader.count_intact(pack, entries) < len(entries)
         ):
             self._on_pack_damaged(pack)
         return pack in self.intact_packs
@@ -316,10 +285,6 @@ class ChunkStore:
     def _on_pack_damaged(self, pack: str) -> None:
         self.intact_packs.discard(pack)
         self._damaged_packs.add(pack)
-
-
-def _collect(batches: Iterable[dict[bytes, T]]) -> dict[bytes, T]:
-    return {digest: chunk for batch in batches for digest, chunk in batch.items()}
 
 
 def _split_copies(groups: _Groups, digests: set[bytes]) -> tuple[_Groups, _Groups]:

@@ -24,7 +24,7 @@ class Cipher:
     """The cipher of an unencrypted store: data stays unchanged, and digests are unkeyed BLAKE3."""
 
     store_format = 1
-    key_id = ""
+    key_id = identity = ""
     overhead_bytes = 0
     """How many bytes `encrypt` adds."""
 
@@ -32,9 +32,9 @@ class Cipher:
         """Return the digest that names a chunk, or is the checksum of a manifest or pack table."""
         return blake3(data).digest()
 
-    def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes | memoryview:
+    def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes:
         """Return the stored form of a chunk or a pack's table."""
-        return data
+        return bytes(data)
 
     def decrypt(self, stored: bytes, context: bytes) -> bytes:
         """Return the plaintext of data that `encrypt` produced.
@@ -80,6 +80,7 @@ class KeyedCipher(Cipher):
             self._identity = pyrage.x25519.Identity.from_str(identity)
         except pyrage.IdentityError:
             raise ValueError("not an age identity") from None
+        self.identity = identity
         secret = identity.upper().encode()
         self.key_id = _derive(secret, "key id")[:8].hex()
         self._digest_key = _derive(secret, "digest")
@@ -89,7 +90,8 @@ class KeyedCipher(Cipher):
         return blake3(data, key=self._digest_key).digest()
 
     def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes:
-        return self._aead.encrypt(bytes(data), context)
+        # PyNaCl returns a subclass of bytes that keeps a second copy of the ciphertext.
+        return bytes(self._aead.encrypt(bytes(data), context))
 
     def decrypt(self, stored: bytes, context: bytes) -> bytes:
         if len(stored) >= self.overhead_bytes:

@@ -12,52 +12,105 @@ import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from blixard.backups import manifest
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, UNWRITTEN, ZEROS, StoredContent
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
+from blixard.backups.store_io.pipeline import StartedTask
+from blixard.backups.store_io.tasks import (
+    TASK_CHUNKS,
+    AttachDisk,
+    EncodeChunks,
+    HashBlocks,
+)
 from blixard.fileio.sparse import next_data
+from blixard.hypervisor.contract.checkpoints import LentConnection
 
 _ZERO_BLOCK = bytes(CHUNK_BYTES)
 _EMPTY_LIST = UNWRITTEN * LIST_BLOCKS
 
 
+class HashedBlocks(NamedTuple):
+    """A `HashBlocks` task, and the position of each of its blocks within their block list."""
+
+    task: StartedTask
+    positions: list[int]
+
+
+def hash_data(chunks: ChunkStore, runs: Mapping[int, bytes]) -> list[HashedBlocks]:
+    """Start to hash runs of blocks. The key is the position of a run's first block in its list."""
+    blocks = {
+        position: data[at : at + CHUNK_BYTES]
+        for first, data in runs.items()
+        for position, at in enumerate(range(0, len(data), CHUNK_BYTES), first)
+    }
+    start, positions = chunks.directory.pipeline.start, list(blocks)
+    batches = (positions[at : at + TASK_CHUNKS] for at in range(0, len(positions), TASK_CHUNKS))
+    return [
+        HashedBlocks(start(HashBlocks([blocks[each] for each in batch])), batch)
+        for batch in batches
+    ]
+
+
+def hash_disk(
+    chunks: ChunkStore, connection: LentConnection, ranges: Mapping[int, tuple[int, int]]
+) -> list[HashedBlocks]:
+    """Start to read and hash (offset, length) ranges of a disk, which are keyed as in `hash_data`.
+
+    A range has at most `TASK_CHUNKS` blocks.
+    """
+    pipeline = chunks.directory.pipeline
+    disk = pipeline.attach(AttachDisk(connection.compared_bytes), connection.descriptor)
+    batches: list[tuple[list[int], list[tuple[int, int]]]] = []
+    for first, (offset, length) in ranges.items():
+        count = -(-length // CHUNK_BYTES)
+        if not batches or len(batches[-1][0]) + count > TASK_CHUNKS:
+            batches.append(([], []))
+        batches[-1][0].extend(range(first, first + count))
+        batches[-1][1].append((offset, length))
+    return [
+        HashedBlocks(pipeline.start(HashBlocks(disk=disk, ranges=batch)), positions)
+        for positions, batch in batches
+    ]
+
+
 def update_block_list(
-    chunks: ChunkStore, old: str, runs: Mapping[int, bytes], zeros: int = 0
+    chunks: ChunkStore, old: str, blocks: Sequence[HashedBlocks], zeros: int = 0
 ) -> str:
     """Store blocks and the updated block list, and return the list's digest.
 
     :param old: the digest of the block list to update; '' to start with all blocks unwritten.
-    :param runs: the data of each run of consecutive blocks. The key is the position of the run's
-        first block within the block list.
     :param zeros: a bitmap of the blocks that contain only zeros.
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
     entries = manifest.split_block_list(chunks.get(bytes.fromhex(old)) if old else _EMPTY_LIST)
     digest_of = chunks.directory.cipher.digest
     zero_digest = digest_of(_ZERO_BLOCK)
-    new: dict[bytes, bytes | memoryview] = {}
-    for first, data in runs.items():
-        view = memoryview(data)
-        for position, at in enumerate(range(0, len(data), CHUNK_BYTES), first):
-            block = view[at : at + CHUNK_BYTES]
-            digest = digest_of(block)
+    hashed = [(batch, chunks.directory.pipeline.finish(batch.task).names) for batch in blocks]
+    missing = chunks.missing(
+        [each for _, digests in hashed for each in digests if each != zero_digest]
+    )
+    for batch, digests in hashed:
+        for position, digest in zip(batch.positions, digests, strict=True):
             entries[position] = ZEROS if digest == zero_digest else digest
-            if digest != zero_digest:
-                new[digest] = block
+        new = [digest for digest in dict.fromkeys(digests) if digest in missing]
+        missing.difference_update(new)
+        chunks.writer.encode(EncodeChunks(new, hashed=batch.task.number))
     block_list = b"".join(
         ZEROS if zeros >> position & 1 else name for position, name in enumerate(entries)
     )
-    new[digest := digest_of(block_list)] = block_list
-    chunks.add(new)
+    digest = digest_of(block_list)
+    chunks.add({digest: block_list})
     return digest.hex()
 
 
 def store_bytes(chunks: ChunkStore, data: bytes) -> StoredContent:
     """Store data that fits into a single block list."""
     assert len(data) <= LIST_SPAN_BYTES
-    return StoredContent(len(data), {0: update_block_list(chunks, "", {0: data})} if data else {})
+    lists = {0: update_block_list(chunks, "", hash_data(chunks, {0: data}))} if data else {}
+    return StoredContent(len(data), lists)
 
 
 class FileBackup:
@@ -81,7 +134,7 @@ class FileBackup:
         self.sha256.update(data)
         if not hole:
             self.lists[self.done_bytes // LIST_SPAN_BYTES] = update_block_list(
-                chunks, "", {0: data}
+                chunks, "", hash_data(chunks, {0: data})
             )
         self.done_bytes += length
 
@@ -110,8 +163,7 @@ def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> No
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
     for name, referenced in block_lists(chunks, content):
-        for digest, chunk in _read_unreusable(chunks, [name, *referenced]).items():
-            chunks.put(digest, chunk)
+        chunks.add(_read_unreusable(chunks, [name, *referenced]))
 
 
 def _read_unreusable(chunks: ChunkStore, digests: Sequence[bytes]) -> dict[bytes, bytes]:

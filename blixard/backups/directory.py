@@ -32,6 +32,7 @@ from blixard.backups.cipher import AGE_HEADER, PLAIN, Cipher, KeyedCipher
 from blixard.backups.manifest import BackupLabel, Manifest, ManifestHead
 from blixard.backups.packs import CorruptDataError, PackEntry
 from blixard.backups.store_io.path import StoreFile, StorePath
+from blixard.backups.store_io.pipeline import Pipeline
 from blixard.model.errors import BlixardError, Code, Reason
 
 T = TypeVar("T")
@@ -69,6 +70,8 @@ class StoreDirectory:
         heartbeat: Callable[[], None],
         cipher: Cipher,
         advice: str = MOUNT_ADVICE,
+        *,
+        threads: int = 1,
     ) -> None:
         self.name, self.path, self.heartbeat, self.cipher = name, path, heartbeat, cipher
         self.work, self._backups, self._packs = path / "work", path / "backups", path / "packs"
@@ -90,6 +93,7 @@ class StoreDirectory:
         if problem := _key_problem(marker, cipher):
             raise self._unusable_error(problem, Reason.STORE_KEY_MISMATCH)
         self.id = marker.id
+        self.pipeline = Pipeline(path, cipher, threads, heartbeat)
 
     def free_bytes(self) -> int | None:
         """Return the free space, or None if the file system does not report it."""

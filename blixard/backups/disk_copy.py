@@ -11,14 +11,24 @@ import re
 from collections.abc import Callable, Iterator
 
 from blixard.backups import contents
+from blixard.backups.contents import HashedBlocks
 from blixard.backups.manifest import LIST_BLOCKS, StoredContent
 from blixard.backups.packs import CHUNK_BYTES
 from blixard.backups.store_handle import StoreHandle
-from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
+from blixard.backups.store_io.tasks import (
+    TASK_CHUNKS,
+    DropBlocks,
+)
+from blixard.hypervisor.contract.checkpoints import (
+    BLOCK_BYTES,
+    DiskReader,
+    Extent,
+    LentConnection,
+)
 
 assert BLOCK_BYTES == CHUNK_BYTES, "the format stores one chunk per block"
 
-_RUN = re.compile(f"1{{1,{READ_BYTES_MAX // BLOCK_BYTES}}}")
+_RUN = re.compile(f"1{{1,{TASK_CHUNKS}}}")
 
 
 class DiskCopy:
@@ -85,18 +95,19 @@ class DiskCopy:
     ) -> None:
         """Copy the dirty blocks of one block list. If interrupted, all of them stay dirty."""
         data, zeros = self._dirty[list_index]
-        runs = {}
+        ranges = {}
         for first, count in _runs(data):
             offset = (list_index * LIST_BLOCKS + first) * BLOCK_BYTES
-            length = min(count * BLOCK_BYTES, reader.size_bytes - offset)
-            runs[first] = await reader.read(offset, length)
+            ranges[first] = offset, min(count * BLOCK_BYTES, reader.size_bytes - offset)
         old = self._lists.get(list_index, "")
-        new = await handle.run(
-            lambda store: contents.update_block_list(store.chunks, old, runs, zeros)
-        )
+        with reader.lend() as connection:
+            blocks = await _start_hashing(handle, reader, connection, ranges)
+            new = await handle.run(
+                lambda store: contents.update_block_list(store.chunks, old, blocks, zeros)
+            )
         self._lists[list_index] = new
         del self._dirty[list_index]
-        on_read(sum(map(len, runs.values())))
+        on_read(sum(length for _, length in ranges.values()))
 
     def _mark_dirty(self, extent: Extent) -> None:
         block, end = (
@@ -113,6 +124,23 @@ class DiskCopy:
             else:
                 self._dirty[list_index] = (data | bits, zeros & ~bits)
             block += count
+
+
+async def drop_interrupted_reads(handle: StoreHandle) -> None:
+    """Free the blocks that interrupted calls of `copy_dirty` have left in the IO process."""
+    await handle.run(lambda store: store.directory.pipeline.run(DropBlocks()))
+
+
+async def _start_hashing(
+    handle: StoreHandle,
+    reader: DiskReader,
+    connection: LentConnection | None,
+    ranges: dict[int, tuple[int, int]],
+) -> list[HashedBlocks]:
+    if connection is not None:
+        return await handle.run(lambda store: contents.hash_disk(store.chunks, connection, ranges))
+    runs = {first: await reader.read(*each) for first, each in ranges.items()}
+    return await handle.run(lambda store: contents.hash_data(store.chunks, runs))
 
 
 def _runs(bits: int) -> Iterator[tuple[int, int]]:

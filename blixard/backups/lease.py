@@ -13,14 +13,23 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from enum import StrEnum
+from functools import partial
+from typing import TypeVar
 
 from blixard.backups import directory as files
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.store_io.path import StorePath
+from blixard.backups.store_io.pipeline import Pipeline
+from blixard.backups.store_io.protocol import Reply
+from blixard.backups.store_io.tasks import (
+    WritePack,
+)
 from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
 
 RENEW_SECONDS = 60.0
 EXPIRY_SECONDS = 900.0
@@ -76,8 +85,19 @@ class Lease:
     def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
         """Write a file atomically and durably."""
         draft = self._path / "draft"
+        self._publish_draft(draft, path, partial(draft.create, parts))
+
+    def start_pack(
+        self, pipeline: Pipeline, path: StorePath, digests: Sequence[bytes]
+    ) -> Callable[[], Reply]:
+        """Implement `Publisher.start_pack`."""
+        draft = self._path / "draft-pack"
+        task = pipeline.start(WritePack(path.name, digests), draft)
+        return partial(self._publish_draft, draft, path, partial(pipeline.finish, task))
+
+    def _publish_draft(self, draft: StorePath, path: StorePath, write: Callable[[], T]) -> T:
         try:
-            draft.create(parts)
+            result = write()
             parent = self._directory.path
             for part in path.parent.location.relative_to(parent.location).parts:
                 files.ensure_directory(parent := parent / part)
@@ -87,6 +107,7 @@ class Lease:
             draft.unlink(missing_ok=True)
             raise
         path.parent.sync()
+        return result
 
     def remove(self, path: StorePath) -> None:
         """Remove a file if it exists."""

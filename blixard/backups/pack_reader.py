@@ -8,27 +8,54 @@ from __future__ import annotations
 import errno
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
 
-from blixard.backups import marks, packs
-from blixard.backups.cipher import Cipher
+from blixard.backups import marks
 from blixard.backups.directory import StoreDirectory
-from blixard.backups.packs import CorruptDataError, PackEntry, StoredChunk
-from blixard.backups.store_io.path import StoreFile
-from blixard.backups.store_io.protocol import BucketError
+from blixard.backups.packs import CorruptDataError, PackEntry
+from blixard.backups.store_io.protocol import BucketError, Reply
 from blixard.backups.store_io.ranges import PREFETCH_BYTES_MAX, merge_ranges
-
-T = TypeVar("T")
-_Decode = Callable[[PackEntry, bytes, Cipher], T]
+from blixard.backups.store_io.tasks import (
+    TASK_CHUNKS,
+    Output,
+    ReadChunks,
+)
 
 PACK_REMOVED_ERRORS = {errno.ENOENT, errno.ESTALE}
 """The errors for a pack that another node has removed."""
 
-_OPEN_MAX = 16
-_BATCH_CHUNKS = 64
-"""The number of chunks (at most 4 MiB in total) per request to the store's IO process."""
 _PREFETCHES_MAX = 32
+
+
+class Destination(NamedTuple):
+    """Where the IO process puts the intact chunks. The fields are those of `ReadChunks`."""
+
+    output: Output
+    offsets: Mapping[bytes, Sequence[int]] | None = None
+    disk: int = -1
+    disk_bytes: int = 0
+
+    def task(self, entries: Sequence[PackEntry]) -> ReadChunks:
+        """Return the task that reads these chunks."""
+        offsets = [] if self.offsets is None else [self.offsets[each.digest] for each in entries]
+        return ReadChunks(entries, self.output, offsets, self.disk, self.disk_bytes)
+
+
+VERIFY_ONLY, TO_DAEMON = Destination(Output.DISCARD), Destination(Output.RETURN)
+
+
+class IntactChunk(NamedTuple):
+    """A verified chunk and its plain length. `data` is empty unless it was read `TO_DAEMON`."""
+
+    entry: PackEntry
+    length: int
+    data: bytes
+
+
+Batch = dict[bytes, IntactChunk]
+_Group = tuple[str, Sequence[PackEntry]]
 
 
 class _PlannedRead(NamedTuple):
@@ -41,7 +68,7 @@ class _PlannedRead(NamedTuple):
 
 
 class PackReader:
-    """Keeps the most recently opened packs open until `close`.
+    """Plans the reads of one job, which the threads of the IO process perform.
 
     :param on_damage: called with the name of each pack that turns out to be damaged.
     """
@@ -50,44 +77,33 @@ class PackReader:
         self, directory: StoreDirectory, on_damage: Callable[[str], None] = lambda pack: None
     ) -> None:
         self._directory, self._on_damage = directory, on_damage
-        self._open_files: dict[str, StoreFile] = {}
         self.read_bytes = 0
 
-    def close(self) -> None:
-        """Close all packs."""
-        while self._open_files:
-            self._open_files.popitem()[1].close()
-
-    def read(self, pack: str, entries: Sequence[PackEntry]) -> dict[bytes, bytes]:
-        """Return the chunks by digest. Missing and damaged chunks are omitted."""
-        return self._read(pack, entries, packs.decode_chunk)
-
-    def read_stored(self, pack: str, entries: Sequence[PackEntry]) -> dict[bytes, StoredChunk]:
-        """Verify the chunks as `read` does, but return their stored form."""
-        return self._read(pack, entries, packs.verify_chunk)
-
-    def prefetching(
-        self, groups: Iterable[tuple[str, Sequence[PackEntry]]]
-    ) -> Iterator[tuple[str, Sequence[PackEntry]]]:
-        """Yield the entries in small batches, while the store already fetches the later batches.
+    def stream(self, groups: Iterable[_Group], destination: Destination) -> Iterator[Batch]:
+        """Yield the intact chunks in small batches, while the later batches are already being read.
 
         :param groups: packs, each with entries in the order of the file.
         """
-        waiting = deque(read for pack, entries in groups for read in _plan_reads(pack, entries))
-        if len(waiting) == 1 and len(waiting[0].entries) <= _BATCH_CHUNKS:
-            yield waiting[0].pack, waiting[0].entries
+        pipeline = self._directory.pipeline
+        planned = deque(read for pack, entries in groups for read in _plan_reads(pack, entries))
+        if len(planned) == 1 and len(planned[0].entries) <= TASK_CHUNKS:
+            pack, _, _, entries = planned[0]
+            run = partial(self._run_task, pack, entries, destination)
+            yield self._collect(pack, entries, destination, run)
             return
-        started, room = deque[_PlannedRead](), PREFETCH_BYTES_MAX
-        while waiting or started:
-            while waiting and len(started) < _PREFETCHES_MAX and waiting[0].length <= room:
-                started.append(read := waiting.popleft())
-                room -= read.length
-                self._directory.heartbeat()
-                self._directory.pack_path(read.pack).prefetch(read.offset, read.length)
-            read = started.popleft()
-            room += read.length
-            for start in range(0, len(read.entries), _BATCH_CHUNKS):
-                yield read.pack, read.entries[start : start + _BATCH_CHUNKS]
+        started = deque[Callable[[], Batch]]()
+        for pack, entries in self._prefetching(planned):
+            task = pipeline.start(destination.task(entries), self._directory.pack_path(pack))
+            finish = partial(pipeline.finish, task)
+            started.append(partial(self._collect, pack, entries, destination, finish))
+            if len(started) > pipeline.depth:
+                yield started.popleft()()
+        while started:
+            yield started.popleft()()
+
+    def count_intact(self, pack: str, entries: Sequence[PackEntry]) -> int:
+        """Verify chunks, and return how many of them are intact."""
+        return sum(map(len, self.stream([(pack, entries)], VERIFY_ONLY)))
 
     def verify(self, pack: str) -> None:
         """Read a pack's table and all of its chunks."""
@@ -99,67 +115,76 @@ class PackReader:
             if error.errno not in PACK_REMOVED_ERRORS:
                 raise
         else:
-            # Read in batches, because the decompressed chunks of one pack can take gigabytes.
-            for start in range(0, len(entries), _BATCH_CHUNKS):
-                self.read(pack, entries[start : start + _BATCH_CHUNKS])
+            self.count_intact(pack, entries)
 
-    def _read(self, pack: str, entries: Sequence[PackEntry], decode: _Decode[T]) -> dict[bytes, T]:
-        chunks: dict[bytes, T] = {}
-        for start in range(0, len(entries), _BATCH_CHUNKS):
-            batch = entries[start : start + _BATCH_CHUNKS]
-            try:
-                chunks |= self._read_verified(pack, batch, decode)
-            except BucketError:  # the request has been retried already
-                raise
-            except FileNotFoundError:
-                break
-            except (OSError, CorruptDataError):  # find out which chunks are affected
-                for entry in batch:
-                    chunks |= self._read_chunk(pack, entry, decode)
+    def _prefetching(self, waiting: deque[_PlannedRead]) -> Iterator[_Group]:
+        """Yield the entries of each task, while the store already fetches the later ranges."""
+        started, room = deque[_PlannedRead](), PREFETCH_BYTES_MAX
+        while waiting or started:
+            while waiting and len(started) < _PREFETCHES_MAX and waiting[0].length <= room:
+                started.append(read := waiting.popleft())
+                room -= read.length
+                self._directory.heartbeat()
+                self._directory.pack_path(read.pack).prefetch(read.offset, read.length)
+            read = started.popleft()
+            room += read.length
+            for start in range(0, len(read.entries), TASK_CHUNKS):
+                yield read.pack, read.entries[start : start + TASK_CHUNKS]
+
+    def _run_task(self, pack: str, entries: Sequence[PackEntry], destination: Destination) -> Reply:
+        pipeline, path = self._directory.pipeline, self._directory.pack_path(pack)
+        if destination.output is Output.DISK:
+            return pipeline.finish(pipeline.start(destination.task(entries), path))
+        return pipeline.run(destination.task(entries), path)
+
+    def _collect(
+        self,
+        pack: str,
+        entries: Sequence[PackEntry],
+        destination: Destination,
+        wait: Callable[[], Reply],
+    ) -> Batch:
+        """Wait for a task, and read each chunk that has failed once more on its own."""
+        self._directory.heartbeat()
+        try:
+            chunks = self._intact_chunks(entries, wait())
+        except BucketError:  # the request has been retried already
+            raise
+        except FileNotFoundError:
+            return {}
+        except OSError:
+            chunks = {}
+        for entry in entries:
+            if entry.digest not in chunks:
+                chunks |= self._read_again(pack, entry, destination)
         return chunks
 
-    def _read_chunk(self, pack: str, entry: PackEntry, decode: _Decode[T]) -> dict[bytes, T]:
+    def _read_again(self, pack: str, entry: PackEntry, destination: Destination) -> Batch:
+        run = partial(self._run_task, pack, [entry], destination)
         try:
-            return self._directory.retry_on_eio(lambda: self._read_verified(pack, [entry], decode))
+            chunks = self._intact_chunks([entry], self._directory.retry_on_eio(run))
         except OSError as error:
             if error.errno not in PACK_REMOVED_ERRORS:
                 raise
+            return {}
         except CorruptDataError:
+            chunks = {}
+        if not chunks:
             self._mark_damaged(pack)
-        return {}
+        return chunks
+
+    def _intact_chunks(self, entries: Sequence[PackEntry], reply: Reply) -> Batch:
+        self.read_bytes += sum(entry.length for entry in entries)
+        chunks = map(IntactChunk, entries, reply.numbers, reply.names or [b""] * len(entries))
+        return {chunk.entry.digest: chunk for chunk in chunks if chunk.length}
 
     def _mark_damaged(self, pack: str) -> None:
         marks.mark_pack_damaged(self._directory, pack)
         self._on_damage(pack)
 
-    def _read_verified(
-        self, pack: str, entries: Sequence[PackEntry], decode: _Decode[T]
-    ) -> dict[bytes, T]:
-        self._directory.heartbeat()
-        file = self._open_pack(pack)
-        try:
-            stored = file.read_ranges([(entry.offset, entry.length) for entry in entries])
-        except OSError:
-            # Close the file so that a retry reopens it, because a descriptor that has failed once
-            # can keep failing.
-            self._open_files.pop(pack).close()
-            raise
-        self.read_bytes += sum(map(len, stored))
-        return {
-            entry.digest: decode(entry, data, self._directory.cipher)
-            for entry, data in zip(entries, stored, strict=True)
-        }
-
-    def _open_pack(self, pack: str) -> StoreFile:
-        if pack not in self._open_files:
-            if len(self._open_files) >= _OPEN_MAX:
-                self._open_files.pop(next(iter(self._open_files))).close()
-            self._open_files[pack] = self._directory.pack_path(pack).open()
-        return self._open_files[pack]
-
 
 def _plan_reads(pack: str, entries: Sequence[PackEntry]) -> Iterator[_PlannedRead]:
     ranges = [(entry.offset, entry.length) for entry in entries]
-    for start, end in merge_ranges(ranges, sum(ranges[-1])):
+    for start, end in merge_ranges(ranges, sum(ranges[-1]) if ranges else 0):
         wanted = entries[bisect_left(ranges, (start, 0)) : bisect_left(ranges, (end, 0))]
         yield _PlannedRead(pack, start, end - start, wanted)

@@ -14,6 +14,7 @@ and all digests are keyed (`blixard.backups.cipher`).
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 import zstandard
@@ -30,6 +31,7 @@ TRAILER = struct.Struct("<I32s")
 
 _ENTRY = struct.Struct("<32sI")
 _COMPRESSED = 1 << 31
+_ZSTD_LEVEL = 3
 
 
 class CorruptDataError(Exception):
@@ -52,50 +54,37 @@ class PackEntry(NamedTuple):
 class StoredChunk(NamedTuple):
     """A chunk as a pack holds it. The data is valid in every store that has the same key."""
 
-    data: bytes | memoryview
+    data: bytes
     compressed: bool
 
 
-class PackBuilder:
-    """A pack that is being filled."""
+def is_full(chunk_bytes: int, chunk_count: int) -> bool:
+    """Return whether a pack has reached its size or chunk limit."""
+    return chunk_bytes >= PACK_BYTES or chunk_count >= CHUNKS_MAX
 
-    def __init__(self, cipher: Cipher) -> None:
-        self._cipher = cipher
-        self._compressor = zstandard.ZstdCompressor(level=3)
-        self._data = bytearray(MAGIC)
-        self.entries: dict[bytes, PackEntry] = {}
 
-    @property
-    def is_full(self) -> bool:
-        """Whether the pack has reached its size or chunk limit."""
-        return len(self._data) >= PACK_BYTES or len(self.entries) >= CHUNKS_MAX
-
-    def add(self, digest: bytes, chunk: bytes | memoryview) -> None:
-        """Add a chunk that is not in the pack yet."""
-        compressed = self._compressor.compress(chunk)
+def encode_chunks(chunks: Mapping[bytes, memoryview], cipher: Cipher) -> dict[bytes, StoredChunk]:
+    """Compress and encrypt chunks, which are keyed by their digests."""
+    compress, encoded = zstandard.ZstdCompressor(level=_ZSTD_LEVEL).compress, {}
+    for digest, chunk in chunks.items():
+        # The view forces a copy. The compressor's result keeps the memory of a whole chunk.
+        compressed = memoryview(compress(chunk))
         is_worth_compressing = len(compressed) < len(chunk) - len(chunk) // 32
-        stored = self._cipher.encrypt(compressed if is_worth_compressing else chunk, digest)
-        self.add_stored(digest, StoredChunk(stored, is_worth_compressing))
+        stored = cipher.encrypt(compressed if is_worth_compressing else chunk, digest)
+        encoded[digest] = StoredChunk(stored, is_worth_compressing)
+    return encoded
 
-    def add_stored(self, digest: bytes, chunk: StoredChunk) -> None:
-        """Add a chunk that is not in the pack yet, and is already compressed and encrypted."""
-        self.entries[digest] = PackEntry(digest, len(self._data), len(chunk.data), chunk.compressed)
-        self._data += chunk.data
 
-    def chunk(self, digest: bytes) -> bytes:
-        """Return a chunk that was added to this pack."""
-        entry = self.entries[digest]
-        stored = bytes(self._data[entry.offset : entry.offset + entry.length])
-        return decode_chunk(entry, stored, self._cipher)
-
-    def parts(self, name: str) -> tuple[bytearray, bytes]:
-        """Return the content of the pack `name`: the chunk data, and the table with the trailer."""
-        table = b"".join(
-            _ENTRY.pack(entry.digest, entry.length | _COMPRESSED * entry.compressed)
-            for entry in self.entries.values()
-        )
-        stored = bytes(self._cipher.encrypt(table, name.encode()))
-        return self._data, stored + TRAILER.pack(len(self.entries), self._cipher.digest(table))
+def encode_pack(
+    name: str, chunks: Mapping[bytes, StoredChunk], cipher: Cipher
+) -> tuple[list[bytes], bytes]:
+    """Return the consecutive parts of the pack `name`, and its plain table."""
+    table = b"".join(
+        _ENTRY.pack(digest, len(chunk.data) | _COMPRESSED * chunk.compressed)
+        for digest, chunk in chunks.items()
+    )
+    end = cipher.encrypt(table, name.encode()) + TRAILER.pack(len(chunks), cipher.digest(table))
+    return [MAGIC, *(chunk.data for chunk in chunks.values()), end], table
 
 
 def table_bytes(trailer: bytes, size: int, cipher: Cipher) -> int:
@@ -121,6 +110,14 @@ def decode_table(
     table = cipher.decrypt(stored, name.encode())
     if cipher.digest(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
         raise CorruptDataError("has a damaged chunk table")
+    entries = table_entries(table, cipher)
+    if len(MAGIC) + sum(entry.length for entry in entries) + len(stored) + TRAILER.size != size:
+        raise CorruptDataError("does not have the length that its chunk table specifies")
+    return entries
+
+
+def table_entries(table: bytes, cipher: Cipher) -> list[PackEntry]:
+    """Return the entries of a plain table. Raises `CorruptDataError` for an invalid length."""
     entries, offset = [], len(MAGIC)
     for digest, length_and_flag in _ENTRY.iter_unpack(table):
         length = length_and_flag & ~_COMPRESSED
@@ -128,34 +125,21 @@ def decode_table(
             raise CorruptDataError(f"has a chunk with an invalid length of {length} bytes")
         entries.append(PackEntry(digest, offset, length, length_and_flag != length))
         offset += length
-    if offset + len(stored) + TRAILER.size != size:
-        raise CorruptDataError("does not have the length that its chunk table specifies")
     return entries
 
 
-def decode_chunk(entry: PackEntry, stored: bytes, cipher: Cipher) -> bytes:
-    """Return a chunk, decrypted, decompressed and verified against its digest.
-
-    :raises CorruptDataError: if the stored data is missing or damaged.
-    """
-    chunk = cipher.decrypt(stored, entry.digest)
-    if entry.compressed:
-        try:
-            # Check the size in the frame header first. The decompressor allocates that many bytes,
-            # so a corrupt header could exhaust the memory.
-            fits = 0 < zstandard.frame_content_size(chunk) <= CHUNK_BYTES
-            chunk = zstandard.decompress(chunk) if fits else b""
-        except zstandard.ZstdError:
-            chunk = b""
-    if not chunk or cipher.digest(chunk) != entry.digest:
-        raise CorruptDataError("has a damaged chunk")
-    return chunk
-
-
-def verify_chunk(entry: PackEntry, stored: bytes, cipher: Cipher) -> StoredChunk:
-    """Verify a chunk as `decode_chunk` does, but return its stored form.
-
-    :raises CorruptDataError: if the stored data is missing or damaged.
-    """
-    decode_chunk(entry, stored, cipher)
-    return StoredChunk(stored, entry.compressed)
+def decode_chunks(chunks: Iterable[tuple[bytes, StoredChunk]], cipher: Cipher) -> list[bytes]:
+    """Decrypt and decompress each chunk, and verify its digest. A damaged chunk becomes b''."""
+    decompress, decoded = zstandard.ZstdDecompressor().decompress, []
+    for digest, stored in chunks:
+        chunk = cipher.decrypt(stored.data, digest)
+        if stored.compressed:
+            try:
+                # Check the size in the frame header first. The decompressor allocates that many
+                # bytes, so a corrupt header could exhaust the memory.
+                fits = 0 < zstandard.frame_content_size(chunk) <= CHUNK_BYTES
+                chunk = decompress(chunk) if fits else b""
+            except zstandard.ZstdError:
+                chunk = b""
+        decoded.append(chunk if cipher.digest(chunk) == digest else b"")
+    return decoded

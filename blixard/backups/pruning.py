@@ -28,7 +28,6 @@ from blixard.backups.references import References
 
 NEEDED_PERCENT = 75
 """If less than this percentage of a pack is needed, its needed chunks move to a new pack."""
-_BATCH_CHUNKS = 256
 _ROUND_BYTES = 1 << 30
 """Amount of data that is copied in one round, before the old packs are removed."""
 
@@ -56,7 +55,7 @@ class Pruner:
         self._scanned_labels: set[BackupLabel] = set()
         self._references = References(chunks.directory, cache, chunks.read)
         self._removed_bytes = self._waiting_bytes = 0
-        chunks.reserve_bytes = 0
+        chunks.writer.reserve_bytes = 0
 
     def run(self) -> PruneResult:
         """Free all space that can be freed now."""
@@ -164,17 +163,5 @@ class Pruner:
             # if the intact packs have every needed chunk.
             return chunks.has_all_needed()
         needed = chunks.index.filter_needed([entry.digest for entry in entries])
-        entries = [entry for entry in entries if entry.digest in needed]
-        all_copied = True
-        for at in range(0, len(entries), _BATCH_CHUNKS):
-            batch = entries[at : at + _BATCH_CHUNKS]
-            elsewhere = chunks.read_from(chunks.intact_packs, [entry.digest for entry in batch])
-            wanted = [entry for entry in batch if entry.digest not in elsewhere]
-            readable = chunks.reader.read(pack, wanted)
-            for digest, chunk in readable.items():
-                chunks.put(digest, chunk)
-            if any(entry.digest not in readable for entry in wanted):
-                # A needed chunk is unreadable. Keep the pack until a later backup has stored that
-                # chunk again.
-                all_copied = False
-        return all_copied
+        # If a needed chunk is unreadable, the pack stays until a backup has stored the chunk again.
+        return chunks.repack(pack, [entry for entry in entries if entry.digest in needed])

@@ -13,7 +13,13 @@ from typing import NamedTuple
 from blixard.backups import manifest
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, UNWRITTEN, ZEROS, StoredContent
+from blixard.backups.pack_reader import TO_DAEMON, VERIFY_ONLY, Destination, IntactChunk
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
+from blixard.backups.store_io.tasks import (
+    AttachDisk,
+    Output,
+)
+from blixard.hypervisor.contract.checkpoints import LentConnection
 
 WINDOW_LISTS = 256
 """The number of block lists (4 GiB of a disk) whose reads are planned together."""
@@ -23,7 +29,10 @@ _DAMAGED = "has chunks that are missing or damaged"
 
 
 class Run(NamedTuple):
-    """Consecutive blocks of one block list. `data` is None for zeros."""
+    """Consecutive blocks of one block list.
+
+    `data` is None for zeros, and empty if the IO process has written the blocks to the disk.
+    """
 
     offset: int
     length: int
@@ -68,18 +77,23 @@ class ContentReader:
                 referenced = manifest.referenced_chunks(block_list)
                 doubtful |= self._chunks.doubtful(referenced)
                 blocks += len(referenced)
-            if sum(map(len, self._chunks.stream(list(doubtful)))) < len(doubtful):
+            if sum(map(len, self._chunks.stream(list(doubtful), VERIFY_ONLY))) < len(doubtful):
                 raise CorruptDataError(_DAMAGED)
         return min(blocks * CHUNK_BYTES, content.size_bytes)
 
     def read_window(
-        self, content: StoredContent, window: Sequence[int], skipped: dict[int, int] | None = None
+        self,
+        content: StoredContent,
+        window: Sequence[int],
+        skipped: dict[int, int] | None = None,
+        disk: LentConnection | None = None,
     ) -> Iterator[list[Run]]:
         """Yield the written blocks of some block lists in any order, in batches.
 
         A batch has the data of at most `BATCH_BLOCKS` blocks.
 
         :param skipped: a bitmap of the blocks to omit, by the index of their block list.
+        :param disk: the disk to which the IO process writes the data, instead of returning it.
         """
         offsets: dict[bytes, list[int]] = {}
         for index, block_list in zip(window, self._block_lists(content, window), strict=True):
@@ -89,8 +103,13 @@ class ContentReader:
                 if digest != UNWRITTEN and offset < content.size_bytes and not bitmap >> number & 1:
                     offsets.setdefault(digest, []).append(offset)
         if zeros := offsets.pop(ZEROS, None):
-            yield _join_blocks(content, ((offset, b"") for offset in zeros))
-        for chunks in self._chunks.stream(list(offsets)):
+            yield _join_blocks(content, ((offset, None) for offset in zeros))
+        destination = TO_DAEMON
+        if disk is not None:
+            pipeline = self._chunks.directory.pipeline
+            number = pipeline.attach(AttachDisk(disk.compared_bytes), disk.descriptor)
+            destination = Destination(Output.DISK, offsets, number, content.size_bytes)
+        for chunks in self._chunks.stream(list(offsets), destination):
             blocks = sorted((at, chunks[digest]) for digest in chunks for at in offsets.pop(digest))
             for start in range(0, len(blocks), BATCH_BLOCKS):
                 yield _join_blocks(content, blocks[start : start + BATCH_BLOCKS])
@@ -143,18 +162,24 @@ class ContentReader:
         return block_lists
 
 
-def _join_blocks(content: StoredContent, blocks: Iterable[tuple[int, bytes]]) -> list[Run]:
-    """Join sorted (offset, data) pairs. The data is empty either in all pairs (zeros) or none."""
+def _join_blocks(
+    content: StoredContent, blocks: Iterable[tuple[int, IntactChunk | None]]
+) -> list[Run]:
+    """Join sorted (offset, chunk) pairs. The chunk is None either in all pairs (zeros) or none."""
     groups: list[tuple[int, list[bytes]]] = []
-    next_offset = -1
-    for offset, data in blocks:
-        if data and len(data) != min(CHUNK_BYTES, content.size_bytes - offset):
+    next_offset, chunk = -1, None
+    for offset, chunk in blocks:
+        if chunk and chunk.length != min(CHUNK_BYTES, content.size_bytes - offset):
             raise CorruptDataError(_DAMAGED)
         if offset != next_offset or not offset % LIST_SPAN_BYTES:
             groups.append((offset, []))
-        groups[-1][1].append(data)
+        groups[-1][1].append(chunk.data if chunk else b"")
         next_offset = offset + CHUNK_BYTES
     return [
-        Run(at, min(len(parts) * CHUNK_BYTES, content.size_bytes - at), b"".join(parts) or None)
+        Run(
+            at,
+            min(len(parts) * CHUNK_BYTES, content.size_bytes - at),
+            b"".join(parts) if chunk else None,
+        )
         for at, parts in groups
     ]

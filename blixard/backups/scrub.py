@@ -14,7 +14,6 @@ import asyncio
 import random
 import time
 from collections.abc import Callable
-from contextlib import closing
 from functools import partial
 
 import structlog
@@ -209,8 +208,8 @@ def _save_state(store: OpenStore, state: ScrubState) -> None:
 
 
 def _verify_pack(store: OpenStore, pack: str) -> int:
-    with closing(PackReader(store.directory)) as reader:
-        reader.verify(pack)
+    reader = PackReader(store.directory)
+    reader.verify(pack)
     return reader.read_bytes
 
 

@@ -1,6 +1,6 @@
 """Runs one job on a backup store, such as a backup or a listing, in a dedicated thread.
 
-The thread hashes, compresses and encrypts. It leaves all file operations to the store's IO process
+The thread plans the job. It leaves file operations and the work on chunks to the store's IO process
 (see `blixard.backups.store_io`). If the store's mount hangs, the thread blocks on its socket to
 that process. The caller then gets a timeout error and abandons the thread.
 
@@ -26,12 +26,13 @@ import structlog
 from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
 from blixard.backups.cache import StoreCache
-from blixard.backups.chunks import ChunkStore, Publisher
+from blixard.backups.chunks import ChunkStore
 from blixard.backups.claims import Claim, claim_store
 from blixard.backups.directory import MOUNT_ADVICE, StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
+from blixard.backups.pack_writer import Publisher
 from blixard.backups.store_io.path import ReadOnlyError, StorePath
 from blixard.backups.store_io.protocol import DisconnectedError
 from blixard.model.errors import BlixardError, Code, Reason
@@ -81,6 +82,7 @@ class OpenStore:
         key_path: Path | None,
         node: str = "",
         *,
+        threads: int = 1,
         claim: Claim | None = None,
         with_owner: Callable[[VmBackup], VmBackup] = lambda backup: backup,
     ) -> None:
@@ -92,7 +94,7 @@ class OpenStore:
         self._owner, self._held_leases, self.key_path = owner, held_leases, key_path
         self.lease: Lease | None = None
         self.last_heartbeat, self.timeout = time.monotonic(), FIRST_RESPONSE_SECONDS
-        self.patience_seconds = 0
+        self.patience_seconds, self._threads = 0, threads
         self.is_abandoned = False
         self.key_error: str | None = None
         """Why the key does not open the store; '' if it does, and None if that is unknown."""
@@ -116,6 +118,7 @@ class OpenStore:
                     self.heartbeat_or_abort,
                     cipher,
                     self._missing_store_advice,
+                    threads=self._threads,
                 )
             self.timeout = STEP_TIMEOUT_SECONDS
             self.key_error = ""

@@ -19,6 +19,7 @@ from blixard.backups.offsite.bucket import OpenBucket, not_a_directory_error
 from blixard.backups.pruning import Pruner, PruneResult
 from blixard.backups.store_handle import OpenStore, StoreHandle, node_prefix, unresponsive_error
 from blixard.backups.store_io.path import Connection, StorePath
+from blixard.backups.store_io.pipeline import default_threads
 from blixard.backups.store_io.process import IoProcess
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.syntax.validate import shown
@@ -47,6 +48,7 @@ class BackupStores:
     :param old_keys: the cluster key files of other clusters, for decrypting the cloud-init
         user-data in backups that those clusters made.
     :param on_failure: called on an unexpected exception in a background task.
+    :param threads: how many CPUs the jobs of one store may use; 0 for `default_threads`.
     :param node: the node's name, for error messages.
     :param is_read_only: returns whether every write to a store or a bucket must be refused.
     :param claim: returns the cluster's incarnation. A read-only node claims no store.
@@ -62,6 +64,7 @@ class BackupStores:
         on_failure: Callable[[BaseException], None],
         keys: Mapping[str, Path],
         old_keys: Sequence[Path] = (),
+        threads: int = 0,
         node: str = "",
         buckets: Mapping[str, Path] | None = None,
         is_read_only: Callable[[], bool] = lambda: False,
@@ -78,6 +81,7 @@ class BackupStores:
             name: {} for name in (*paths, *self.buckets)
         }
         self._held_leases: set[str] = set()
+        self._threads = threads or default_threads()
         self._prune_locks = {name: asyncio.Lock() for name in paths}
         self._processes = {
             name: IoProcess(name, on_failure, self.buckets.get(name)) for name in self._handles
@@ -152,6 +156,7 @@ class BackupStores:
             self._held_leases,
             self.keys.get(name),
             self._node,
+            threads=self._threads,
             claim=None if self.is_read_only() else self._claim(),
             with_owner=self._with_owner,
         )

@@ -13,6 +13,7 @@ from blixard.backups.manifest import StoredContent
 from blixard.backups.reading import ContentReader, Run, windows
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.fileio.sparse import next_data, write_all
+from blixard.hypervisor.contract.checkpoints import LentConnection
 from blixard.model.base import Value
 
 CHECKPOINT_BYTES = 256 << 20
@@ -59,13 +60,20 @@ class Transfer:
         self._data_bytes = self._saved_bytes = start.data_bytes
         self._save_lock = asyncio.Lock()
 
-    async def run(self, handle: StoreHandle, reader: ContentReader, content: StoredContent) -> None:
+    async def run(
+        self,
+        handle: StoreHandle,
+        reader: ContentReader,
+        content: StoredContent,
+        disk: LentConnection | None = None,
+    ) -> None:
         """Write the remaining blocks.
 
+        :param disk: lets the IO process write the data, which leaves only the zeros to `write`.
         :raises CorruptDataError: if the stored data is missing or damaged.
         """
         for window in windows(content, self._next_list):
-            batches = reader.read_window(content, window, dict(self._bitmaps))
+            batches = reader.read_window(content, window, dict(self._bitmaps), disk)
             await run_concurrently([batches] * CONCURRENCY, partial(self._write_batches, handle))
             self._next_list, self._bitmaps = window[-1] + 1, {}
         if self._saved_bytes:

@@ -9,8 +9,12 @@ from blixard.backups import manifest, marks
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.findings import Findings, add_finding, read_findings
 from blixard.backups.manifest import BackupLabel, ManifestBody
+from blixard.backups.pack_reader import VERIFY_ONLY
 from blixard.backups.packs import CorruptDataError
 from blixard.model.backup_findings import Finding, FindingKind
+
+_BATCH_LISTS = 64
+"""The number of block lists (1 GiB of a disk) whose reads are planned together."""
 
 
 class Verifier:
@@ -53,33 +57,39 @@ class Verifier:
 
     def find_damage(self, body: ManifestBody) -> str:
         """Return a description of a backup's damage, or '' if it is intact."""
-        # Reading a corrupt chunk marks its pack (a data file of the store) as damaged. Use `sum`,
-        # because `any` would stop at the first error and leave other damaged packs unmarked.
         damaged = [
             description
             for description, content in body.contents()
-            if sum(not self._is_list_intact(name) for name in content.lists.values())
+            if not self._are_lists_intact(list(content.lists.values()))
         ]
         return f"chunks of {' and '.join(damaged)} are missing or damaged" if damaged else ""
 
     def _chunks_to_read(self, needed: list[bytes]) -> set[bytes]:
         return set(needed)
 
-    def _is_list_intact(self, name: str) -> bool:
-        if name not in self._intact_lists:
-            try:
-                referenced = manifest.referenced_chunks(self._chunks.get(bytes.fromhex(name)))
-            except CorruptDataError:
-                self._intact_lists[name] = False
-                return False
-            wanted = self._chunks_to_read(referenced)
-            # The index's "needed" marks serve here as the set of already verified chunks.
-            unverified = wanted - self._chunks.index.filter_needed(list(wanted))
-            readable = self._chunks.read(list(unverified))
-            self._chunks.index.mark_needed(readable)
-            self._on_read(sum(map(len, readable.values())))
-            self._intact_lists[name] = len(readable) == len(unverified)
-        return self._intact_lists[name]
+    def _are_lists_intact(self, names: list[str]) -> bool:
+        # Continue after damage, so that every damaged pack (a data file of the store) gets marked.
+        unchecked = [name for name in dict.fromkeys(names) if name not in self._intact_lists]
+        for start in range(0, len(unchecked), _BATCH_LISTS):
+            self._check_lists(unchecked[start : start + _BATCH_LISTS])
+        return all(self._intact_lists[name] for name in names)
+
+    def _check_lists(self, names: list[str]) -> None:
+        referenced: dict[str, list[bytes]] = {}
+        for digest, block_list in self._chunks.read(list(map(bytes.fromhex, names))).items():
+            with suppress(CorruptDataError):
+                referenced[digest.hex()] = manifest.referenced_chunks(block_list)
+        wanted = self._chunks_to_read([each for digests in referenced.values() for each in digests])
+        # The index's "needed" marks serve here as the set of already verified chunks.
+        unverified = wanted - self._chunks.index.filter_needed(list(wanted))
+        for batch in self._chunks.stream(list(unverified), VERIFY_ONLY):
+            self._chunks.index.mark_needed(batch)
+            self._on_read(sum(chunk.length for chunk in batch.values()))
+            unverified.difference_update(batch)
+        for name in names:
+            self._intact_lists[name] = name in referenced and unverified.isdisjoint(
+                referenced[name]
+            )
 
 
 class DamageAssessor(Verifier):

@@ -476,6 +476,15 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
         bool,
         _meta("Never write to a store or a bucket, for example because another site owns them."),
     ] = False
+    threads: Annotated[
+        int,
+        _meta(
+            "Threads that compress, encrypt and verify the data of each store. 0: half of the "
+            "host's CPUs, but at least 2 and at most 8.",
+            ge=0,
+            le=32,
+        ),
+    ] = 0
     scheduled_at_once: Annotated[
         int,
         _meta(

@@ -1,8 +1,9 @@
-"""Closes file descriptors at the end of a `with` block."""
+"""Closes file descriptors at the end of a `with` block, or after their last use."""
 
 from __future__ import annotations
 
 import os
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -14,3 +15,18 @@ def closing_fd(fd: int) -> Iterator[int]:
         yield fd
     finally:
         os.close(fd)
+
+
+class SharedDescriptor:
+    """Owns a descriptor, and closes it when the last reference to this object is gone.
+
+    A thread that was abandoned can therefore never use a number that now belongs to another file.
+    """
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        weakref.finalize(self, os.close, fd)
+
+    def fileno(self) -> int:
+        """Return the descriptor."""
+        return self._fd

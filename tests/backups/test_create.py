@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 
 from blixard.backups import contents, directory, store_handle
-from blixard.backups.store_io.path import StorePath
+from blixard.backups.store_io.path import Connection
+from blixard.backups.store_io.protocol import Operation, Request
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
 from blixard.hypervisor.fake import content
 from blixard.model import requests as r
@@ -201,17 +202,20 @@ async def test_a_full_disk_at_any_write_leaves_no_backup(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.backups.packs.PACK_BYTES", 2 * BLOCK)
-    write, writes_left = StorePath.create, 0
+    call, writes_left = Connection.call, 0
 
-    def filling(path: StorePath, parts: Any) -> None:
+    def filling(connection: Connection, request: Request, *payload: Any) -> Any:
         nonlocal writes_left
-        writes_left -= 1
-        if writes_left < 0:
-            write(path, [b"the first half"])
-            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        write(path, parts)
+        result = call(connection, request, *payload)
+        is_pack = request.operation is Operation.FINISH_TASK and b"/work/" in request.path
+        if request.operation is Operation.CREATE or (is_pack and not result[0].is_unfinished):
+            writes_left -= 1
+            if writes_left < 0:
+                os.truncate(request.path, 10)
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return result
 
-    monkeypatch.setattr(StorePath, "create", filling)
+    monkeypatch.setattr(Connection, "call", filling)
     for allowed in range(20):
         writes_left = allowed
         try:

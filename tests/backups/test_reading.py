@@ -14,6 +14,9 @@ from blixard.backups.reading import BATCH_BLOCKS, ContentReader
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.store_io.path import Connection
 from blixard.backups.store_io.protocol import Operation, Request
+from blixard.backups.store_io.tasks import (
+    ReadChunks,
+)
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import BLOCK, seeded_bytes
 
@@ -33,6 +36,8 @@ def reads(monkeypatch: pytest.MonkeyPatch) -> list[Operation]:
     def record(connection: Connection, request: Request, *payload: Any) -> Any:
         if request.ranges and b"/packs/" in request.path:
             operations.append(request.operation)
+        elif isinstance(request.task, ReadChunks):
+            operations.append(Operation.READ)
         return call(connection, request, *payload)
 
     monkeypatch.setattr(Connection, "call", record)
@@ -54,7 +59,8 @@ async def test_the_packs_of_all_nights_are_fetched_together_and_once(
         for night in range(nights):
             for index, old in lists.items():
                 data = seeded_bytes((night, index))
-                lists[index] = contents.update_block_list(store.chunks, old, {night: data})
+                blocks = contents.hash_data(store.chunks, {night: data})
+                lists[index] = contents.update_block_list(store.chunks, old, blocks)
                 expected[index * LIST_SPAN_BYTES + night * BLOCK] = data
             store.chunks.flush()
         reader, content = ContentReader(store.chunks), StoredContent(4 * LIST_SPAN_BYTES, lists)

@@ -60,9 +60,7 @@ class SharedStore:
         """Run a backup up to its last step, and return a function that runs that step."""
         store = self.open_store(node)
         write_lease = store.take_lease(LeasePurpose.WRITE)
-        root = contents.update_block_list(
-            store.chunks, "", {n: seeded_bytes(s, CHUNK_BYTES) for n, s in enumerate(seeds)}
-        )
+        root = contents.update_block_list(store.chunks, "", hash_seeds(store, seeds))
         store.chunks.flush()
         pending = a_manifest(StoredContent(1 << 20, {0: root}), write_lease.token)
 
@@ -102,6 +100,11 @@ class SharedStore:
         )
 
 
+def hash_seeds(store: OpenStore, seeds: range | list[int]) -> list[contents.HashedBlocks]:
+    runs = {position: seeded_bytes(seed, CHUNK_BYTES) for position, seed in enumerate(seeds)}
+    return contents.hash_data(store.chunks, runs)
+
+
 def a_manifest(root: StoredContent, unique: str = "") -> Manifest:
     backup = VmBackup(
         backup_id(0, unique), name="web1", uuid=UUID, tenant="default", node="n1", image="tiny:1"
@@ -137,9 +140,7 @@ def test_chunks_written_concurrently_are_deduplicated(shared: SharedStore) -> No
     late.take_lease(LeasePurpose.WRITE)
     assert not late.chunks.pack_sizes
     shared.begin(range(10), 1)()
-    contents.update_block_list(
-        late.chunks, "", {n: seeded_bytes(n, CHUNK_BYTES) for n in range(10)}
-    )
+    contents.update_block_list(late.chunks, "", hash_seeds(late, range(10)))
     late.chunks.flush()
     late.close()
     assert shared.chunk_count() == 20
@@ -318,9 +319,8 @@ def test_manifest_with_invalid_values_is_refused(
 
 def test_decompression_bomb_is_refused() -> None:
     large = bytes(1 << 20)
-    frame = zstandard.compress(large)
-    with pytest.raises(CorruptDataError):
-        packs.decode_chunk(packs.PackEntry(PLAIN.digest(large), 0, len(frame), True), frame, PLAIN)
+    stored = packs.StoredChunk(zstandard.compress(large), compressed=True)
+    assert packs.decode_chunks([(PLAIN.digest(large), stored)], PLAIN) == [b""]
     with pytest.raises(CorruptDataError):
         packs.table_bytes(struct.pack("<I32s", 1 << 31, b""), 1 << 40, PLAIN)
 

@@ -6,7 +6,7 @@ import errno
 import math
 import os
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 
 from blixard.backups import directory as files
@@ -14,7 +14,11 @@ from blixard.backups.keys import load_cipher
 from blixard.backups.lease import Lease, LeasePurpose
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.store_io.path import StorePath
-from blixard.backups.store_io.protocol import BucketError, Operation, Request
+from blixard.backups.store_io.pipeline import Pipeline
+from blixard.backups.store_io.protocol import BucketError, Operation, Reply, Request
+from blixard.backups.store_io.tasks import (
+    WritePack,
+)
 from blixard.model.errors import BlixardError, Code
 
 _LOCKS_BATCH = 1024
@@ -79,6 +83,15 @@ class BucketWriter:
         request = Request(Operation.UPLOAD, bytes(path.location), numbers=numbers)
         path.connection.call(request, parts)
         self.uploaded_bytes += sum(map(len, parts))
+
+    def start_pack(
+        self, pipeline: Pipeline, path: StorePath, digests: Sequence[bytes]
+    ) -> Callable[[], Reply]:
+        """Implement `Publisher.start_pack`. The object exists after `wait`."""
+        options = (self.lock_until, self._bytes_per_second)
+        reply = pipeline.run(WritePack(path.name, digests, options), path)
+        self.uploaded_bytes += reply.numbers[0]
+        return lambda: reply
 
     def wait(self) -> None:
         """Wait until all uploads have succeeded."""

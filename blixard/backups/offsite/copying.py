@@ -21,13 +21,17 @@ from blixard.backups.manifest import BackupLabel, ManifestBody
 from blixard.backups.offsite.bucket import BucketWriter
 from blixard.backups.offsite.pruning import GRACE_SECONDS
 from blixard.backups.offsite.source import Source
-from blixard.backups.packs import DIGEST_BYTES, CorruptDataError, StoredChunk
+from blixard.backups.packs import DIGEST_BYTES, CorruptDataError, PackEntry
 from blixard.backups.references import References, added_chunks
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.store_io.protocol import BucketError
+from blixard.backups.store_io.tasks import (
+    AttachBuffer,
+    TakeChunks,
+)
 from blixard.model.errors import BlixardError, Code
 
-_BATCH_CHUNKS = 64
+_BATCH_CHUNKS = 256
 _RESCAN_SECONDS = GRACE_SECONDS / 24
 """The maximum age of the scan on which a new manifest relies. It must be far below the grace period
 of pruning, so that every pack that was usable at the scan still exists."""
@@ -194,7 +198,7 @@ class BackupCopier:
         return list(dict.fromkeys(digests[at : at + DIGEST_BYTES] for at in sorted(absent)))
 
     def _upload(
-        self, digests: list[bytes], read: Callable[[list[bytes]], dict[bytes, StoredChunk]]
+        self, digests: list[bytes], read: Callable[[list[bytes]], dict[bytes, PackEntry]]
     ) -> bool:
         """Copy chunks from the source store, and return whether all of them could be read."""
         missing = self.chunks.missing(digests)
@@ -202,8 +206,11 @@ class BackupCopier:
         for start in range(0, len(wanted), _BATCH_CHUNKS):
             batch = wanted[start : start + _BATCH_CHUNKS]
             found = read(batch)
-            self.chunks.put_stored({digest: found[digest] for digest in batch if digest in found})
-            self._on_copied(sum(len(chunk.data) for chunk in found.values()))
+            entries = [found[digest] for digest in batch if digest in found]
+            self.directory.pipeline.attach(AttachBuffer(), self._source.buffer)
+            self.directory.pipeline.run(TakeChunks(entries))
+            self.chunks.writer.add_held((entry.digest, entry.length) for entry in entries)
+            self._on_copied(sum(entry.length for entry in entries))
             missing.difference_update(found)
         return not missing
 

@@ -8,9 +8,16 @@ from concurrent.futures import wait
 from contextlib import suppress
 from typing import TypeVar
 
-from blixard.backups.packs import StoredChunk
+from blixard.backups.pack_reader import Destination
+from blixard.backups.packs import CHUNK_BYTES, PackEntry
 from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.backups.store_io.tasks import (
+    AttachBuffer,
+    Output,
+)
+from blixard.fileio.descriptors import SharedDescriptor
 from blixard.model.errors import BlixardError
+from blixard.syscalls import memfd_create
 
 T = TypeVar("T")
 
@@ -31,6 +38,8 @@ class Source:
     def __init__(self, handle: StoreHandle | str, heartbeat: Callable[[], None]) -> None:
         self._handle, self._heartbeat = handle, heartbeat
         self._loop = asyncio.get_running_loop()
+        self.buffer = SharedDescriptor(memfd_create("blixard-chunks"))
+        """A file in memory that carries chunks from the store's IO process to the bucket's."""
 
     @property
     def problem(self) -> str:
@@ -61,9 +70,20 @@ class Source:
         """Return the readable chunks of a backup that the store has."""
         return self.run(lambda store: store.chunks.read(digests))
 
-    def read_stored(self, digests: Sequence[bytes]) -> dict[bytes, StoredChunk]:
-        """Return the same chunks as `read`, in their stored form."""
-        return self.run(lambda store: store.chunks.read_stored(digests))
+    def read_stored(self, digests: Sequence[bytes]) -> dict[bytes, PackEntry]:
+        """Overwrite `buffer` with the stored form of the intact chunks, and return their places."""
+
+        def fill_buffer(store: OpenStore) -> dict[bytes, PackEntry]:
+            store.directory.pipeline.attach(AttachBuffer(), self.buffer)
+            slot_bytes = CHUNK_BYTES + store.directory.cipher.overhead_bytes
+            offsets = {digest: [slot * slot_bytes] for slot, digest in enumerate(digests)}
+            return {
+                digest: chunk.entry._replace(offset=offsets[digest][0])
+                for batch in store.chunks.stream(digests, Destination(Output.BUFFER, offsets))
+                for digest, chunk in batch.items()
+            }
+
+        return self.run(fill_buffer)
 
     def read_if_present(
         self, read: Callable[[Sequence[bytes]], dict[bytes, T]], digests: Sequence[bytes]

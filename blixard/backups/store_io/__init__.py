@@ -11,4 +11,7 @@ process, the IO process, that does all its file operations.
 Start with `path.StorePath`, which the rest of the package uses. `StorePath` sends the requests of
 `protocol` over a socket to `server`, which runs in the IO process. `process` starts and stops the
 IO process. For a store that is an S3 bucket, the package `s3` takes the place of `server`.
+
+The IO process also hashes, compresses, encrypts and verifies the chunks, on several threads. The
+daemon sends the `tasks` through `pipeline`, and `task_runner` performs them.
 """

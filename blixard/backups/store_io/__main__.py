@@ -5,8 +5,7 @@ daemon.
 
 Each connection gets a thread, so the main thread never touches the store and always notices that
 the daemon has ended. The process keeps the daemon's user and capabilities, because the store's
-directory may belong to any user. To limit the risk of these privileges, the process parses nothing
-that it reads from a directory. The process of a bucket parses only the S3 server's responses.
+directory may belong to any user.
 """
 
 from __future__ import annotations

@@ -20,6 +20,9 @@ from typing import NamedTuple
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import BucketError, Operation, Reply, Request
+from blixard.backups.store_io.tasks import WritePack
+from blixard.fileio.descriptors import SharedDescriptor
+from blixard.fileio.nbd import NbdError
 
 _READS = frozenset(
     {
@@ -33,12 +36,20 @@ _READS = frozenset(
         Operation.READ,
         Operation.CLOSE,
         Operation.PREFETCH,
+        Operation.FINISH_TASK,
         Operation.URL,
         Operation.TOLERATE_OUTAGES,
         Operation.LOCKS,
         Operation.RETENTIONS,
     }
 )
+
+
+def changes_store(request: Request) -> bool:
+    """Return whether a request can change the store."""
+    if request.task is not None:
+        return isinstance(request.task, WritePack)
+    return request.operation not in _READS
 
 
 class ReadOnlyError(OSError):
@@ -57,16 +68,21 @@ class Connection:
         """Called while a long operation makes progress. May raise to end the connection."""
 
     def call(
-        self, request: Request, payload: Sequence[bytes | bytearray] = ()
+        self,
+        request: Request,
+        payload: Sequence[bytes | bytearray] = (),
+        descriptor: SharedDescriptor | None = None,
     ) -> tuple[Reply, list[bytes]]:
         """Send a request; return the reply and the data of each range that was read."""
-        if self.is_read_only and request.operation not in _READS:
+        if self.is_read_only and changes_store(request):
             raise ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
-        protocol.send(self._stream, request, payload)
+        protocol.send(self._stream, request, payload, descriptor)
         reply, payload_bytes = protocol.receive_reply(self._stream)
         while reply.is_pending:
             self._report_progress()
             reply, payload_bytes = protocol.receive_reply(self._stream)
+        if reply.is_disk_error:
+            raise NbdError(reply.errno, reply.message)
         if reply.message:
             raise BucketError(reply.message, reply.errno)
         if reply.errno:
@@ -256,12 +272,10 @@ class StoreFile:
 
     def read(self, offset: int, length: int) -> bytes:
         """Read a range. The result is shorter if the file ends first."""
-        return self.read_ranges([(offset, length)])[0]
-
-    def read_ranges(self, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
-        """Read several (offset, length) ranges in one round trip."""
-        request = Request(Operation.READ, self._path, handle=self._handle, ranges=ranges)
-        return self._connection.call(request)[1]
+        request = Request(
+            Operation.READ, self._path, handle=self._handle, ranges=[(offset, length)]
+        )
+        return self._connection.call(request)[1][0]
 
     def close(self) -> None:
         """Close the file. Never raises: nothing was written, so a failure loses nothing."""

@@ -16,7 +16,9 @@ from enum import StrEnum, auto
 
 import msgspec
 
+from blixard.backups.store_io.tasks import Task
 from blixard.dataplane.sidecar.messages import Message
+from blixard.fileio.descriptors import SharedDescriptor
 
 _LENGTHS = struct.Struct("<IQ")
 _OTHER_VERSION = (
@@ -61,6 +63,10 @@ class Operation(StrEnum):
     REMOVE_TREE = auto()
     SYNC = auto()
     PREFETCH = auto()
+    # See `blixard.backups.store_io.pipeline`.
+    RUN_TASK = auto()
+    START_TASK = auto()
+    FINISH_TASK = auto()
     # Only for buckets; see `blixard.backups.offsite.bucket`.
     URL = auto()
     TOLERATE_OUTAGES = auto()
@@ -71,7 +77,7 @@ class Operation(StrEnum):
 
 
 class Request(msgspec.Struct, frozen=True, array_like=True):
-    """One operation on `path`, or on the open file `handle`."""
+    """One operation on `path`, or on the open file or the task `handle`."""
 
     operation: Operation
     path: bytes
@@ -79,13 +85,15 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
     handle: int = -1
     ranges: Sequence[tuple[int, int]] = ()
     numbers: Sequence[int] = ()
+    task: Task | None = None
 
 
 class Reply(msgspec.Struct, frozen=True, array_like=True):
     """The result of a request. `errno` is 0 on success.
 
     `message` is the text of a `BucketError` or of a refusal. A reply with `is_pending` only reports
-    progress, and another reply follows.
+    progress, and another reply follows. After `is_unfinished`, the daemon asks for the task's
+    result again. With `is_disk_error`, the error is an `NbdError`.
     """
 
     numbers: Sequence[int] = ()
@@ -93,6 +101,8 @@ class Reply(msgspec.Struct, frozen=True, array_like=True):
     errno: int = 0
     message: str = ""
     is_pending: bool = False
+    is_unfinished: bool = False
+    is_disk_error: bool = False
 
 
 class BucketError(OSError):
@@ -107,15 +117,21 @@ class DisconnectedError(OSError):
 
 
 def send(
-    connection: socket.socket, message: Request | Reply, payload: Sequence[bytes | bytearray] = ()
+    connection: socket.socket,
+    message: Request | Reply,
+    payload: Sequence[bytes | bytearray] = (),
+    descriptor: SharedDescriptor | None = None,
 ) -> None:
     """Send one frame.
 
     :raises DisconnectedError: if the other process has closed the connection.
     """
     encoded = msgspec.msgpack.encode(message)
+    frame = _LENGTHS.pack(len(encoded), sum(map(len, payload))) + encoded
     try:
-        connection.sendall(_LENGTHS.pack(len(encoded), sum(map(len, payload))) + encoded)
+        if descriptor is not None:
+            frame = frame[socket.send_fds(connection, [frame[:1]], [descriptor.fileno()]) :]
+        connection.sendall(frame)
         for part in payload:
             connection.sendall(part)
     except OSError as error:
@@ -131,15 +147,21 @@ def receive_reply(connection: socket.socket) -> tuple[Reply, int]:
     return msgspec.msgpack.decode(message, type=Reply), payload_bytes
 
 
-def receive_request(connection: socket.socket) -> tuple[Request, int]:
-    """Return the next request and the length of its payload. Refuse requests of other versions.
+def receive_request(connection: socket.socket) -> tuple[Request, int, SharedDescriptor | None]:
+    """Return the next request, its payload's length and its descriptor. Refuse other versions.
 
     :raises DisconnectedError: if the other process has closed the connection.
     """
     while True:
-        message, payload_bytes = _receive_message(connection)
         try:
-            return msgspec.msgpack.decode(message, type=Request), payload_bytes
+            start, received, _, _ = socket.recv_fds(connection, _LENGTHS.size, 1)
+        except OSError as error:
+            raise DisconnectedError from error
+        descriptors = list(map(SharedDescriptor, received))
+        message, payload_bytes = _receive_message(connection, start)
+        try:
+            request = msgspec.msgpack.decode(message, type=Request)
+            return request, payload_bytes, next(iter(descriptors), None)
         except msgspec.ValidationError:
             receive_bytes(connection, payload_bytes)
             # Older daemons, such as 0.13.0, show only the errno, so the journal gets the remedy.
@@ -147,8 +169,9 @@ def receive_request(connection: socket.socket) -> tuple[Request, int]:
             send(connection, Reply(errno=errno.EPROTONOSUPPORT, message=_OTHER_VERSION))
 
 
-def _receive_message(connection: socket.socket) -> tuple[bytes, int]:
-    message_bytes, payload_bytes = _LENGTHS.unpack(receive_bytes(connection, _LENGTHS.size))
+def _receive_message(connection: socket.socket, start: bytes = b"") -> tuple[bytes, int]:
+    header = start + receive_bytes(connection, _LENGTHS.size - len(start))
+    message_bytes, payload_bytes = _LENGTHS.unpack(header)
     return receive_bytes(connection, message_bytes), payload_bytes
 
 

@@ -10,13 +10,15 @@ import os
 import shutil
 import socket
 import stat
-from collections.abc import Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import DisconnectedError, Operation, Reply, Request
-from blixard.fileio.descriptors import closing_fd
+from blixard.backups.store_io.task_runner import TASK_OPERATIONS, TaskRunner
+from blixard.fileio.descriptors import SharedDescriptor, closing_fd
 from blixard.fileio.sync import sync_directory
 
 _WRITE_BYTES = 1 << 20
@@ -24,13 +26,12 @@ _WRITE_BYTES = 1 << 20
 
 def serve(connection: socket.socket) -> None:
     """Answer requests until the daemon closes the connection; then close its open files."""
-    open_files: set[int] = set()
-    with connection, suppress(DisconnectedError):
+    with closing(DirectoryJob()) as job, connection, suppress(DisconnectedError):
         while True:
-            request, payload_bytes = protocol.receive_request(connection)
+            request, payload_bytes, descriptor = protocol.receive_request(connection)
             payload = _receive_payload(connection, payload_bytes)
             try:
-                reply, data = _execute(request, payload, open_files)
+                reply, data = job.execute(request, payload, descriptor)
             except DisconnectedError:
                 raise
             except OSError as error:
@@ -40,9 +41,38 @@ def serve(connection: socket.socket) -> None:
             for _ in payload:
                 pass
             protocol.send(connection, reply, data)
-    for fd in open_files:
-        with suppress(OSError):
-            os.close(fd)
+
+
+class DirectoryJob:
+    """The open files and the tasks of one job on a directory."""
+
+    def __init__(self) -> None:
+        self._open_files: set[int] = set()
+        self._tasks = TaskRunner(_DirectoryPacks())
+
+    def execute(
+        self, request: Request, payload: Iterator[bytes], descriptor: SharedDescriptor | None
+    ) -> tuple[Reply, list[bytes]]:
+        """Perform a request; return the reply and its data."""
+        if request.operation in TASK_OPERATIONS:
+            return self._tasks.execute(request, os.fsdecode(request.path), descriptor), []
+        return _execute(request, payload, self._open_files)
+
+    def close(self) -> None:
+        """End the tasks, and close the files."""
+        self._tasks.close()
+        while self._open_files:
+            with suppress(OSError):
+                os.close(self._open_files.pop())
+
+
+class _DirectoryPacks:
+    def start_read(self, path: str, ranges: Sequence[tuple[int, int]]) -> Callable[[], list[bytes]]:
+        return partial(_read_ranges, Path(path), ranges)
+
+    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
+        parts.reverse()  # Free each part once it is written, because the sync can take long.
+        _create(Path(path), (parts.pop() for _ in range(len(parts))))
 
 
 def _receive_payload(connection: socket.socket, length: int) -> Iterator[bytes]:
@@ -146,6 +176,13 @@ def _open(path: Path, open_files: set[int]) -> Sequence[int]:
     return [fd, os.fstat(fd).st_size]
 
 
+def _read_ranges(path: Path, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
+    if not (opened := _open(path, set())):
+        return [b""] * len(ranges)
+    with closing_fd(opened[0]) as fd:
+        return [os.pread(fd, length, offset) for offset, length in ranges]
+
+
 def _prefetch(path: Path, offset: int, length: int) -> None:
     if opened := _open(path, set()):
         with closing_fd(opened[0]) as fd:
@@ -153,7 +190,8 @@ def _prefetch(path: Path, offset: int, length: int) -> None:
 
 
 def _create(path: Path, payload: Iterator[bytes]) -> None:
-    with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(fd, "wb", _WRITE_BYTES) as file:
         file.writelines(payload)
         file.flush()
         os.fsync(file.fileno())

@@ -33,6 +33,7 @@ def make_backup_stores(
         owner=lambda: f"{state().cluster_id}.{settings.node.name}",
         on_failure=on_failure,
         keys={name: Path(path) for name, path in settings.backup.keys.items()},
+        threads=settings.backup.threads,
         node=settings.node.name,
         old_keys=[Path(path) for path in settings.backup.old_keys],
         is_read_only=lambda: settings.backup.read_only or state().is_rehearsal,

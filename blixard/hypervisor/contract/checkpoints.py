@@ -13,9 +13,10 @@ changes. The consumer's copy is complete once a session ends with no extent left
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import NamedTuple, Protocol
 
+from blixard.fileio.descriptors import SharedDescriptor
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.model.formats.boot_state import BootState
 
@@ -45,6 +46,16 @@ class Signal(Protocol):
         """Wait until the event is set."""
 
 
+class LentConnection(NamedTuple):
+    """An NBD connection after its handshake, for use by one other process.
+
+    Below `compared_bytes`, that process must not write data that the disk already has.
+    """
+
+    descriptor: SharedDescriptor
+    compared_bytes: int
+
+
 class DiskReader(Protocol):
     """One disk as it was at a checkpoint."""
 
@@ -68,6 +79,13 @@ class DiskReader(Protocol):
         """Read up to READ_BYTES_MAX from any part of the disk. Calls may run concurrently.
 
         Raises CONFLICT once the session has ended, because it was preempted or the guest stopped.
+        """
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        """Provide a connection to the disk, or None if the disk has no NBD server.
+
+        Calls may overlap, and provide the same connection. Data that was read is valid only if the
+        context exits without an error. The context raises the errors of `read` for an `NbdError`.
         """
 
 
@@ -117,6 +135,9 @@ class DiskWriter(Protocol):
 
     async def flush(self) -> None:
         """Make the completed writes durable."""
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        """Provide a connection as `DiskReader.lend` does. `flush` also covers its writes."""
 
 
 class StoredDisk(Protocol):

@@ -13,14 +13,17 @@ import itertools
 import os
 import socket
 import struct
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 from blixard.aiokit.call_threads import CallThreads
 from blixard.fileio import nbd
+from blixard.fileio.descriptors import SharedDescriptor
+from blixard.fileio.nbd import NbdError, ReplyChunk
+from blixard.hypervisor.contract.checkpoints import LentConnection
 from blixard.model.errors import BlixardError, Code
 
 ALLOCATION, DEPTH = "base:allocation", "qemu:allocation-depth"
@@ -29,10 +32,6 @@ READS_AS_ZERO = 2
 HANDSHAKE_SECONDS = 60.0
 
 _STATUS = struct.Struct(">II")
-_DONT_FRAGMENT = 4
-_DONE = 1
-_HOLE = struct.Struct(">QI")
-_DATA_CHUNK, _HOLE_CHUNK, _STATUS_CHUNK, _ERROR_CHUNK = 1, 2, 5, 1 << 15
 _SPAN_BYTES_MAX = 1 << 30
 _BUFFER_BYTES = 4 << 20
 
@@ -53,14 +52,6 @@ class BlockStatus(NamedTuple):
     flags: int
 
 
-class _Chunk(NamedTuple):
-    """A part of a reply. `data` is empty for a hole, and only a read's chunks have a range."""
-
-    data: bytes
-    offset: int = 0
-    length: int = 0
-
-
 class NbdClient:
     """A connection to one export. Calls may run concurrently. The caller closes it.
 
@@ -69,9 +60,15 @@ class NbdClient:
 
     :param sock: a connected socket, which this object then owns.
     :param description: the disk's name for messages.
+    :param spare: a second connection to the same server for `lend`, which this object then owns.
     """
 
-    def __init__(self, sock: socket.socket, description: str) -> None:
+    def __init__(
+        self, sock: socket.socket, description: str, spare: socket.socket | None = None
+    ) -> None:
+        self._spare = spare
+        self._lent: SharedDescriptor | None = None
+        self._unfinished_loans = 0
         self.size_bytes = 0
         self.lost = asyncio.Event()
         self._socket = sock
@@ -80,7 +77,7 @@ class NbdClient:
         self._sender = CallThreads("nbd-send", 1)
         self._receiver = CallThreads("nbd-receive", 1)
         self._handles = itertools.count(1)
-        self._pending: dict[int, asyncio.Future[list[_Chunk]]] = {}
+        self._pending: dict[int, asyncio.Future[list[ReplyChunk]]] = {}
         self._closed = False
 
     async def open(self, export: str, context: str = "") -> None:
@@ -88,6 +85,9 @@ class NbdClient:
         try:
             handshake = partial(_handshake, self._socket, export, context)
             self.size_bytes = await asyncio.wrap_future(self._receiver.submit(handshake))
+            if self._spare is not None:
+                handshake = partial(_handshake, self._spare, export, "")
+                await asyncio.wrap_future(self._receiver.submit(handshake))
         except (OSError, EOFError) as error:
             raise self._disconnected_error(str(error)) from error
         self._receiver.submit(self._receive)
@@ -97,12 +97,12 @@ class NbdClient:
         if self._closed:
             return
         self._closed = True
-        if not self._pending:  # QEMU logs clients that leave without NBD_CMD_DISC
-            with suppress(OSError):
-                disconnect = nbd.REQUEST.pack(nbd.REQUEST_MAGIC, 0, nbd.CMD_DISCONNECT, 0, 0, 0)
-                self._socket.send(disconnect, socket.MSG_DONTWAIT)
-        with suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
+        _disconnect(self._socket, is_idle=not self._pending)
+        if self._spare is not None:
+            # This also takes the connection away from a borrower that hangs.
+            _disconnect(self._spare, is_idle=not self._unfinished_loans)
+            self._receiver.submit(self._spare.close)
+            self._lent = None
         self._fail_connection("the connection was closed")
         # Close the socket only after both threads are done, since its descriptor may be reused.
         sent = self._sender.submit(lambda: None)
@@ -110,6 +110,23 @@ class NbdClient:
         self._receiver.submit(self._socket.close)
         self._sender.stop()
         self._receiver.stop()
+
+    @contextmanager
+    def lend(self, compared_bytes: int = 0) -> Iterator[LentConnection | None]:
+        """Implement `DiskReader.lend` and `DiskWriter.lend` with the spare connection."""
+        if self._spare is None:
+            yield None
+            return
+        if self.lost.is_set():
+            raise self._disconnected_error("the connection was closed")
+        self._lent = self._lent or SharedDescriptor(os.dup(self._spare.fileno()))
+        self._unfinished_loans += 1
+        try:
+            yield LentConnection(self._lent, compared_bytes)
+        except NbdError as error:
+            raise self._translate(error) from error
+        # After an error, the borrower may still be in the middle of a request.
+        self._unfinished_loans -= 1
 
     async def read(self, offset: int, length: int, *, sparse: bool = False) -> bytes:
         """Read a range.
@@ -119,17 +136,12 @@ class NbdClient:
         """
         if not length:
             return b""
-        flags = 0 if sparse else _DONT_FRAGMENT
+        flags = 0 if sparse else nbd.DONT_FRAGMENT
         chunks = await self._request(nbd.CMD_READ, offset, length, flags=flags)
-        chunks.sort(key=lambda chunk: chunk.offset)
-        received = 0
-        for chunk in chunks:
-            if chunk.offset != offset + received or not chunk.length:
-                raise self._disconnected_error("the reply has a gap or an overlap")
-            received += chunk.length
-        if received != length:
-            raise self._disconnected_error(f"received {received} bytes instead of {length}")
-        return b"".join(chunk.data or bytes(chunk.length) for chunk in chunks)
+        try:
+            return nbd.join_chunks(chunks, offset, length)
+        except NbdError as error:
+            raise self._translate(error) from error
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write data, which is durable after `flush`."""
@@ -168,11 +180,11 @@ class NbdClient:
 
     async def _request(
         self, kind: int, offset: int, length: int, *, flags: int = 0, data: bytes | memoryview = b""
-    ) -> list[_Chunk]:
+    ) -> list[ReplyChunk]:
         if self.lost.is_set():
             raise self._disconnected_error("the connection was closed")
         handle = next(self._handles)
-        reply: asyncio.Future[list[_Chunk]] = self._loop.create_future()
+        reply: asyncio.Future[list[ReplyChunk]] = self._loop.create_future()
         self._pending[handle] = reply
         head = nbd.REQUEST.pack(nbd.REQUEST_MAGIC, flags, kind, handle, offset, length)
         self._sender.submit(partial(self._send, head, data))
@@ -187,19 +199,9 @@ class NbdClient:
             self._call_on_loop(self._fail_connection, str(error))
 
     def _receive(self) -> None:
-        unfinished: dict[int, list[_Chunk] | OSError] = {}
         try:
-            while True:
-                handle, done, chunk = _read_reply(self._socket)
-                outcome = unfinished.pop(handle, [])
-                if isinstance(outcome, list) and isinstance(chunk, OSError):
-                    outcome = chunk
-                elif isinstance(outcome, list) and isinstance(chunk, _Chunk):
-                    outcome.append(chunk)
-                if done:
-                    self._call_on_loop(self._complete_request, handle, outcome)
-                else:
-                    unfinished[handle] = outcome
+            for handle, outcome in nbd.receive_replies(self._socket):
+                self._call_on_loop(self._complete_request, handle, outcome)
         except (OSError, EOFError, struct.error) as error:
             self._call_on_loop(self._fail_connection, str(error))
 
@@ -207,18 +209,22 @@ class NbdClient:
         with suppress(RuntimeError):  # the event loop has ended
             self._loop.call_soon_threadsafe(function, *arguments)
 
-    def _complete_request(self, handle: int, outcome: list[_Chunk] | OSError) -> None:
+    def _complete_request(self, handle: int, outcome: list[ReplyChunk] | NbdError) -> None:
         reply = self._pending.pop(handle, None)
         if reply is None or reply.done():
             return
-        if not isinstance(outcome, OSError):
-            reply.set_result(outcome)
-        elif outcome.errno == errno.ESHUTDOWN:
-            reply.set_exception(self._disconnected_error("the server is shutting down"))
+        if isinstance(outcome, NbdError):
+            reply.set_exception(self._translate(outcome))
         else:
-            code = Code.RESOURCE_EXHAUSTED if outcome.errno == errno.ENOSPC else None
-            message = f"{self._description}: {outcome.strerror}"
-            reply.set_exception(BlixardError(code or Code.FAILED_PRECONDITION, message))
+            reply.set_result(outcome)
+
+    def _translate(self, error: NbdError) -> BlixardError:
+        if error.number == errno.ESHUTDOWN:
+            return self._disconnected_error("the server is shutting down")
+        if error.number == errno.ECONNRESET:
+            return self._disconnected_error(str(error))
+        code = Code.RESOURCE_EXHAUSTED if error.number == errno.ENOSPC else Code.FAILED_PRECONDITION
+        return BlixardError(code, f"{self._description}: {error}")
 
     def _fail_connection(self, reason: str) -> None:
         self.lost.set()
@@ -231,6 +237,15 @@ class NbdClient:
         return BlixardError(
             Code.CONFLICT, f"lost the NBD connection to QEMU for {self._description}: {reason}"
         )
+
+
+async def connect_client(path: Path, description: str, *, lendable: bool) -> NbdClient:
+    """Connect to a Unix socket, with a spare connection if `lendable`. Raises OSError."""
+    with ExitStack() as cleanup:
+        sock = cleanup.enter_context(await asyncio.to_thread(connect_unix, path))
+        spare = await asyncio.to_thread(connect_unix, path) if lendable else None
+        cleanup.pop_all()
+    return NbdClient(sock, description, spare)
 
 
 def connect_unix(path: Path) -> socket.socket:
@@ -249,6 +264,15 @@ def connect_unix(path: Path) -> socket.socket:
     finally:
         os.close(path_fd)
     return connection
+
+
+def _disconnect(sock: socket.socket, *, is_idle: bool) -> None:
+    if is_idle:  # QEMU logs clients that leave without NBD_CMD_DISC
+        with suppress(OSError):
+            request = nbd.REQUEST.pack(nbd.REQUEST_MAGIC, 0, nbd.CMD_DISCONNECT, 0, 0, 0)
+            sock.send(request, socket.MSG_DONTWAIT)
+    with suppress(OSError):
+        sock.shutdown(socket.SHUT_RDWR)
 
 
 def _handshake(sock: socket.socket, export: str, context: str) -> int:
@@ -287,31 +311,6 @@ def _negotiate_option(sock: socket.socket, option: int, data: bytes) -> list[tup
         if kind == nbd.REP_ACK:
             return replies
         replies.append((kind, payload))
-
-
-def _read_reply(sock: socket.socket) -> tuple[int, bool, _Chunk | OSError | None]:
-    """Read a reply. Return its handle, whether it is the final chunk, and its payload or error."""
-    magic, error_or_flags, handle = nbd.REPLY.unpack(nbd.receive_exactly(sock, nbd.REPLY.size))
-    if magic == nbd.SIMPLE_REPLY_MAGIC:
-        return (
-            handle,
-            True,
-            OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else None,
-        )
-    if magic != nbd.CHUNK_MAGIC:
-        raise EOFError("the server does not use the NBD protocol")
-    done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
-    length = int.from_bytes(nbd.receive_exactly(sock, 4), "big")
-    if kind == _DATA_CHUNK:
-        offset = int.from_bytes(nbd.receive_exactly(sock, 8), "big")
-        return handle, done, _Chunk(nbd.receive_exactly(sock, length - 8), offset, length - 8)
-    payload = nbd.receive_exactly(sock, length)
-    if kind == _HOLE_CHUNK:
-        return handle, done, _Chunk(b"", *_HOLE.unpack(payload))
-    if kind & _ERROR_CHUNK:
-        number = int.from_bytes(payload[:4], "big")
-        return handle, done, OSError(number, os.strerror(number))
-    return handle, done, _Chunk(payload) if kind == _STATUS_CHUNK else None
 
 
 def _length_prefixed(text: str) -> bytes:

@@ -15,7 +15,7 @@ import shutil
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ from blixard.aiokit.tasks import cancel_and_wait
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.qcow2 import Qcow2Header
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter
+from blixard.hypervisor.contract.checkpoints import DiskWriter, LentConnection
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_range
 from blixard.hypervisor.disks.nbd import ALLOCATION, NbdClient, connect_unix
@@ -60,20 +60,26 @@ _SOCKET_ACTIVATION_SCRIPT = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </de
 
 @asynccontextmanager
 async def serve_disk(
-    path: Path, contexts: Sequence[str], *options: str
+    path: Path, contexts: Sequence[str], *options: str, lendable: bool = False
 ) -> AsyncIterator[tuple[NbdClient, ...]]:
     """Serve a qcow2 file with its base image, and yield one connection per metadata context.
 
     Raises FAILED_PRECONDITION if qemu-nbd fails or is not installed, RESOURCE_EXHAUSTED if the disk
     is full, and UNAVAILABLE on a timeout or if another process uses the file.
+
+    :param lendable: whether the first connection supports `NbdClient.lend`.
     """
     header = await _require_header(path)
     program = _find_program()
     async with AsyncExitStack() as stack:
         with file_errors(f"opening {path}"):
-            listener, connections = _listen_and_connect(len(contexts))
+            listener, (first, *others) = _listen_and_connect(len(contexts) + lendable)
             stack.callback(listener.close)
-            clients = tuple(NbdClient(connection, str(path)) for connection in connections)
+            spare = others.pop(0) if lendable else None
+            clients = (
+                NbdClient(first, str(path), spare),
+                *(NbdClient(connection, str(path)) for connection in others),
+            )
             for client in clients:
                 stack.push_async_callback(client.close)
             base = _open_base(stack, header)
@@ -81,7 +87,7 @@ async def serve_disk(
         async with lend_to_sandbox(path, image_sandbox()) as lent_fd:
             fd = _duplicate_fd(stack, lent_fd)
             arguments = (
-                f"--shared={len(clients)}",
+                f"--shared={len(clients) + lendable}",
                 *options,
                 _json_filename(fd, base, header.backing_format),
             )
@@ -121,6 +127,7 @@ async def serve_node(
     *,
     sandbox: Sandbox,
     limits: Limits,
+    lendable: bool = False,
 ) -> AsyncIterator[NbdClient]:
     """Serve any block node, with the context `ALLOCATION`. Raises like `serve_disk`.
 
@@ -130,11 +137,12 @@ async def serve_node(
     program = _find_program()
     async with AsyncExitStack() as stack:
         with file_errors(f"opening {name}"):
-            listener, (connection,) = _listen_and_connect(1)
+            listener, (connection, *spare) = _listen_and_connect(1 + lendable)
         stack.callback(listener.close)
-        client = NbdClient(connection, name)
+        client = NbdClient(connection, name, *spare)
         stack.push_async_callback(client.close)
-        server = _start(program, (*options, json_filename(node)), listener, fds, sandbox, limits)
+        arguments = (f"--shared={1 + lendable}", *options, json_filename(node))
+        server = _start(program, arguments, listener, fds, sandbox, limits)
         stack.push_async_callback(lambda: run_uninterrupted(_stop_server(server, [client])))
         try:
             await client.open("", ALLOCATION)
@@ -161,7 +169,7 @@ async def open_writer(
     """Implement CheckpointBackend.write_disk. Bitmaps in the file record the writes."""
     try:
         await run_uninterrupted(_create_disk(path, size_bytes, base))
-        async with serve_disk(path, ("",), "--discard=unmap") as (client,):
+        async with serve_disk(path, ("",), "--discard=unmap", lendable=True) as (client,):
             yield _Writer(client)
             await client.flush()
         await in_thread(lambda: fsync_path(path))
@@ -187,6 +195,9 @@ class _Writer:
 
     async def flush(self) -> None:
         await self._connection.flush()
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        return self._connection.lend()
 
 
 async def _create_disk(path: Path, size_bytes: int, base: Overlay | None) -> None:

@@ -7,11 +7,19 @@ session once the session has used up its time slice.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Iterator
+from contextlib import (
+    AbstractContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    contextmanager,
+    suppress,
+)
 from weakref import WeakValueDictionary
 
 from blixard.aiokit.wakeup import wait_for_event
+from blixard.fileio.nbd import NbdError
+from blixard.hypervisor.contract.checkpoints import LentConnection
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError, Code
 
@@ -40,6 +48,21 @@ class ReaderHold:
             raise BlixardError(
                 Code.CONFLICT, f"reading the disks was interrupted: {self._end_reason}"
             )
+
+    @contextmanager
+    def guard(
+        self, loan: AbstractContextManager[LentConnection | None]
+    ) -> Iterator[LentConnection | None]:
+        """Wrap `DiskReader.lend`, so that data counts only if it was read during the session."""
+        self.check()
+        try:
+            with loan as connection:
+                yield connection
+        except BlixardError as error:
+            if isinstance(error.__cause__, NbdError):
+                self.check()  # prefer the clearer error for an ended session
+            raise
+        self.check()
 
     async def end(self, reason: str) -> None:
         """End the session and wait for its cleanup. Idempotent."""

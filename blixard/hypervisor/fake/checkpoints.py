@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -57,6 +57,9 @@ class _Reader:
         self._check()
         return await asyncio.to_thread(self._disk.read, offset, length)
 
+    def lend(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
 
 class _Writer:
     def __init__(self, path: str, size_bytes: int, check: Callable[[], None]) -> None:
@@ -76,6 +79,9 @@ class _Writer:
 
     async def flush(self) -> None:
         self._check()
+
+    def lend(self) -> AbstractContextManager[None]:
+        return nullcontext()
 
 
 class FakeCheckpoints(FakeDomains):

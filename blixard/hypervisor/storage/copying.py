@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import ProgressCallback
-from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter, Extent
+from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter, Extent, LentConnection
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.hypervisor.disks import extents, nbd
 from blixard.hypervisor.disks.checkpoint_names import check_range
@@ -51,6 +51,9 @@ class ExtentReader:
     async def read(self, offset: int, length: int) -> bytes:
         check_range(offset, length, self.size_bytes)
         return await self.connection.read(offset, length)
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        return self.connection.lend()
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
 
 from msgspec.structs import replace
 
@@ -15,7 +15,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.ceph import secure_mode
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.backend import ProgressCallback
-from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent
+from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, LentConnection
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk
 from blixard.hypervisor.disks import extents, flatten
@@ -260,7 +260,7 @@ class RbdDriver:
             with first_error():
                 async with asyncio.TaskGroup() as group:  # each step starts a program
                     written = group.create_task(disk.written_extents(size_bytes, snapshot, since))
-                    served = disk.serve("--read-only", snapshot=snapshot)
+                    served = disk.serve("--read-only", snapshot=snapshot, lendable=True)
                     opened = group.create_task(stack.enter_async_context(served))
                     parent_bytes = await _parent_bytes(disk, snapshot) if is_full_root_disk else 0
             client = opened.result()
@@ -284,7 +284,7 @@ class RbdDriver:
         else:
             await self.create_root_disk(replace(base, path=path, size_bytes=size_bytes))
         await self.grow(path, size_bytes)
-        async with disk.serve("--discard=unmap") as client:
+        async with disk.serve("--discard=unmap", lendable=True) as client:
             yield _Writer(client, await base_bytes(base))
             await client.flush()
 
@@ -338,6 +338,9 @@ class _Writer:
 
     async def flush(self) -> None:
         await self._client.flush()
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        return self._client.lend(self._base_bytes)
 
 
 async def _require_snapshot(disk: RbdImage, snapshot: str) -> None:

@@ -193,7 +193,9 @@ class RbdImage:
         return await self._diff(snapshot, *options)
 
     @asynccontextmanager
-    async def serve(self, *options: str, snapshot: str = "") -> AsyncIterator[NbdClient]:
+    async def serve(
+        self, *options: str, snapshot: str = "", lendable: bool = False
+    ) -> AsyncIterator[NbdClient]:
         """Open the image, or a snapshot of it, with these options of qemu-nbd."""
         with self.block_node(snapshot) as (node, configuration):
             async with qemu_nbd.serve_node(
@@ -203,6 +205,7 @@ class RbdImage:
                 ("--cache=none", *options),
                 sandbox=QEMU_SANDBOX,
                 limits=QEMU_LIMITS,
+                lendable=lendable,
             ) as client:
                 yield client
 

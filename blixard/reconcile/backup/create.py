@@ -23,7 +23,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents, manifest, marks
 from blixard.backups.catalog import damage_warning
 from blixard.backups.concurrency import run_concurrently
-from blixard.backups.disk_copy import DiskCopy
+from blixard.backups.disk_copy import DiskCopy, drop_interrupted_reads
 from blixard.backups.findings import add_finding
 from blixard.backups.health import read_health
 from blixard.backups.lease import LeasePurpose
@@ -351,6 +351,7 @@ class _BackupJob:
                     raise
                 why = error.message
                 await asyncio.sleep(RETRY_SECONDS)
+            await drop_interrupted_reads(self._handle)
             left = self._dirty_bytes()
             interruptions += previous_left is not None and left >= previous_left
             previous_left = left

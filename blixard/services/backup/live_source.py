@@ -197,7 +197,8 @@ class BackupSource:
                 await job.save_checkpoint(disk, writer, msgspec.json.encode(checkpoint))
 
             transfer = Transfer(write, partial(self._add_progress, job), start, save)
-            await transfer.run(handle, reader, content)
+            with writer.lend() as connection:
+                await transfer.run(handle, reader, content, connection)
 
     def _add_progress(self, job: CopyJob, done_bytes: int) -> None:
         self._done_bytes += done_bytes

@@ -25,7 +25,7 @@ from blixard.backups.reading import ContentReader, Run
 from blixard.backups.store_handle import StoreHandle
 from blixard.backups.transfer import Checkpoint, Transfer, open_reader, write_to_file
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter
+from blixard.hypervisor.contract.checkpoints import DiskWriter, LentConnection
 from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import file_errors, fsync_path
@@ -53,7 +53,7 @@ from blixard.services.staging.restore_staging import (
 )
 
 _CONCURRENT_WRITES = 8
-"""Writes per batch. An aged backup has many short runs, each of which is a round trip to Ceph."""
+"""Writes per batch. Each of the many short runs of zeros is a round trip to Ceph."""
 
 
 class RestoreWriter:
@@ -293,7 +293,8 @@ class RestoreWriter:
                 await stage.save(path, pool, checkpoint)
 
             write = partial(write_runs, writer, with_zeros=base is not None or prefilled)
-            await self._transfer(content, write, start, save)
+            with writer.lend() as disk:
+                await self._transfer(content, write, start, save, disk)
 
     async def _transfer(
         self,
@@ -301,11 +302,12 @@ class RestoreWriter:
         write: Callable[[list[Run]], Awaitable[None]],
         start: Checkpoint | None,
         save: Callable[[Checkpoint], Awaitable[None]],
+        disk: LentConnection | None = None,
     ) -> None:
         if start is not None:
             self._add_progress(start.data_bytes)
         copy = Transfer(write, self._add_progress, start, save if self._key else None)
-        await copy.run(self._handle, self._reader, content)
+        await copy.run(self._handle, self._reader, content, disk)
 
     def _add_progress(self, done_bytes: int) -> None:
         self._done_bytes += done_bytes
@@ -318,10 +320,11 @@ async def write_runs(writer: DiskWriter, runs: list[Run], *, with_zeros: bool) -
     async def write_run(run: Run) -> None:
         if run.data is not None:
             await writer.write(run.offset, run.data)
-        elif with_zeros:
+        else:
             await writer.zero(run.offset, run.length)
 
-    await run_concurrently(runs, run_job=write_run, concurrency=_CONCURRENT_WRITES)
+    if remaining := [run for run in runs if run.data or (run.data is None and with_zeros)]:
+        await run_concurrently(remaining, run_job=write_run, concurrency=_CONCURRENT_WRITES)
 
 
 def _digest(value: object) -> str:

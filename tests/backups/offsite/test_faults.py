@@ -30,9 +30,10 @@ KILLED_AT = """
 import os, pathlib, signal
 from blixard.backups.store_io.path import Connection
 left, real_call = pathlib.Path({path!r}), Connection.call
-def call(self, request, payload=()):
-    result = real_call(self, request, payload)
-    if b"offsite.toml" in request.path and request.operation.name in {changes} and left.exists():
+def call(self, request, payload=(), descriptor=None):
+    result = real_call(self, request, payload, descriptor)
+    name = type(request.task).__name__ if request.task else request.operation.name
+    if b"offsite.toml" in request.path and name in {changes} and left.exists():
         if not (count := int(left.read_text())):
             left.unlink()
             os.kill(os.getpid(), signal.SIGKILL)
@@ -44,7 +45,7 @@ Connection.call = call
 
 
 @pytest.mark.parametrize(
-    "changes", [("UPLOAD", "SYNC"), ("UNLINK", "CREATE")], ids=["copy", "prune"]
+    "changes", [("WritePack", "UPLOAD", "SYNC"), ("UNLINK", "CREATE")], ids=["copy", "prune"]
 )
 def test_kill_9_at_each_step(
     endpoint: str, sites: Sites, tmp_path: Path, changes: tuple[str, ...]

@@ -22,6 +22,10 @@ import pytest
 from blixard.backups.store_io import path as store_path
 from blixard.backups.store_io import server
 from blixard.backups.store_io.protocol import Operation, Reply, Request
+from blixard.backups.store_io.tasks import (
+    ReadChunks,
+    WritePack,
+)
 from blixard.hypervisor.host import locks
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolMount
@@ -57,6 +61,8 @@ class Storage:
             "backups.stores.Connection": _StoreConnection,
             "backups.stores.IoProcess": _IoProcess,
             "backups.stores._mounts_above": lambda path: [],
+            "backups.stores.default_threads": lambda: 2,
+            "backups.store_io.task_runner.ThreadPoolExecutor": _InlinePool,
             "backups.index._BUSY_SECONDS": 0,
             "hypervisor.host.locks.ReadLock": _ReadLock,
             "hypervisor.host.locks.is_locked": self._is_locked,
@@ -113,25 +119,35 @@ class _StoreConnection:
 
     def __init__(self, storage: Storage, *, is_read_only: bool) -> None:
         self._storage, self.is_read_only = storage, is_read_only
-        self._open_files: set[int] = set()
+        self._job = server.DirectoryJob()
 
     def call(self, request: Request, payload: Sequence[bytes] = ()) -> tuple[Reply, list[bytes]]:
         storage, operation = self._storage, request.operation
-        if self.is_read_only and operation not in store_path._READS:
+        if self.is_read_only and store_path.changes_store(request):
             raise store_path.ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
-        if operation in _SLOW_OPERATIONS:
+        if operation in _SLOW_OPERATIONS or isinstance(request.task, ReadChunks | WritePack):
             threads.sleep(running_loop().random.random() ** 3 * storage.store_seconds)
             storage.wait_while_hung(storage.device_of(request.path))
-        if operation is Operation.CREATE and storage.device_of(request.path) in storage.full:
+        is_write = operation is Operation.CREATE or isinstance(request.task, WritePack)
+        if is_write and storage.device_of(request.path) in storage.full:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        result = server._execute(request, iter(payload), self._open_files)
+        result = self._job.execute(request, iter(payload), None)
         if operation is Operation.RENAME:
             storage.on_store_rename(Path(os.fsdecode(request.names[0])))
         return result
 
     def close(self) -> None:
-        while self._open_files:
-            os.close(self._open_files.pop())
+        self._job.close()
+
+
+class _InlinePool(threads.CallThreads):
+    """Runs each task of the IO process when the task is started."""
+
+    def __init__(self, count: int) -> None:
+        pass
+
+    def shutdown(self, **_: bool) -> None:
+        pass
 
 
 class LogWorker:

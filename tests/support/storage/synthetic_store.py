@@ -13,7 +13,7 @@ from pathlib import Path
 from blixard.backups import manifest
 from blixard.backups.cipher import PLAIN
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, StoredContent
-from blixard.backups.packs import PackBuilder, StoredChunk
+from blixard.backups.packs import StoredChunk, encode_pack
 from blixard.model.image import ImageFormat
 from blixard.model.vm_backup import VmBackup
 
@@ -52,11 +52,10 @@ def pack_path(store: Path, name: str) -> Path:
 
 def write_pack(store: Path, chunks: Iterable[bytes]) -> list[bytes]:
     """Write distinct chunks to a new pack, and return their digests."""
-    builder, name = PackBuilder(PLAIN), f"{os.urandom(8).hex()}-000000"
-    for chunk in chunks:
-        builder.add_stored(PLAIN.digest(chunk), StoredChunk(chunk, compressed=False))
-    pack_path(store, name).write_bytes(b"".join(builder.parts(name)))
-    return list(builder.entries)
+    name = f"{os.urandom(8).hex()}-000000"
+    stored = {PLAIN.digest(chunk): StoredChunk(chunk, compressed=False) for chunk in chunks}
+    pack_path(store, name).write_bytes(b"".join(encode_pack(name, stored, PLAIN)[0]))
+    return list(stored)
 
 
 def write_manifest(store: Path, backup: VmBackup, lists: dict[int, str]) -> Path:

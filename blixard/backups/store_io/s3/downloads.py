@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import threading
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, Future
+from functools import partial
 from typing import NamedTuple
 
 from blixard.backups.store_io.ranges import PREFETCH_BYTES_MAX, merge_ranges
@@ -23,25 +25,31 @@ class _Span(NamedTuple):
 
 
 class Downloads:
-    """The reads of one job."""
+    """The reads of one job. Any thread may call each method."""
 
     def __init__(self, client: BucketClient, executor: Executor) -> None:
         self._client, self._executor = client, executor
         self._prefetched: dict[_Span, Future[bytes]] = {}
+        self._lock = threading.Lock()
+
+    def clear(self) -> None:
+        """Forget the prefetched ranges."""
+        with self._lock:
+            self._prefetched.clear()
 
     def prefetch(self, key: str, version: Version, offset: int, length: int) -> None:
         """Start to download a range. The oldest prefetched ranges make room for it."""
         span = _Span(key, version.id, offset, min(offset + length, version.size))
         if span.start >= span.end:
             return
-        kept = self._prefetched
-        is_new = span not in kept
-        kept[span] = self._executor.submit(self._client.get, *span) if is_new else kept.pop(span)
-        while (
-            len(kept) > _PREFETCHES_MAX
-            or sum(each.end - each.start for each in kept) > PREFETCH_BYTES_MAX
-        ):
-            kept.pop(next(iter(kept))).cancel()
+        with self._lock:
+            kept = self._prefetched
+            kept[span] = kept.pop(span, None) or self._executor.submit(self._client.get, *span)
+            while (
+                len(kept) > _PREFETCHES_MAX
+                or sum(each.end - each.start for each in kept) > PREFETCH_BYTES_MAX
+            ):
+                del kept[next(iter(kept))]  # not cancelled, because a started read may need it
 
     def prefetch_tails(self, objects: Iterable[tuple[str, Version]]) -> None:
         """Start to download the end of each object."""
@@ -50,16 +58,33 @@ class Downloads:
 
     def read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
         """Return the data of each (offset, length) range, shortened if the object ends first."""
+        return self.start_read(key, version, ranges)()
+
+    def start_read(
+        self, key: str, version: Version, ranges: Sequence[tuple[int, int]]
+    ) -> Callable[[], list[bytes]]:
+        """Start a `read`, and return a function that waits for its result."""
         spans = [_Span(key, version.id, *each) for each in merge_ranges(ranges, version.size)]
-        downloads = list(map(self._download, spans))
+        with self._lock:
+            downloads = {span: self._download(span) for span in spans}
+        return partial(self._finish_read, version, ranges, downloads)
+
+    def _finish_read(
+        self,
+        version: Version,
+        ranges: Sequence[tuple[int, int]],
+        downloads: dict[_Span, tuple[int, Future[bytes]]],
+    ) -> list[bytes]:
         try:
-            pieces = [(start, download.result()) for start, download in downloads]
+            pieces = [(start, download.result()) for start, download in downloads.values()]
         except OSError:
             # Forget the failed downloads, so that a retry makes new requests.
-            for span in [span for span in self._prefetched if span.key == key]:
-                self._prefetched.pop(span).cancel()
+            key = next(iter(downloads)).key
+            with self._lock:
+                for span in [span for span in self._prefetched if span.key == key]:
+                    del self._prefetched[span]
             raise
-        starts = [span.start for span in spans]
+        starts = [span.start for span in downloads]
 
         def cut(offset: int, length: int) -> bytes:
             if not length or offset >= version.size:

@@ -50,6 +50,7 @@ class BucketOperations:
 
     def close(self) -> None:
         """Abort the uploads and the downloads."""
+        self._downloads.clear()
         self._uploads.cancel()
         self._client.outages.cancel()
         self._executor.shutdown(wait=False, cancel_futures=True)
@@ -80,6 +81,18 @@ class BucketOperations:
             case _:
                 return Reply(self._query(request.operation, key, names)), []
         return Reply(), []
+
+    def start_read(self, path: str, ranges: Sequence[tuple[int, int]]) -> Callable[[], list[bytes]]:
+        """Implement `PackFiles.start_read`."""
+        if (version := self._listed_version(path)) is None:
+            return lambda: self._downloads.read(path, self._look_up(path), ranges)
+        return self._downloads.start_read(path, version, ranges)
+
+    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
+        """Implement `PackFiles.write_pack`."""
+        data = b"".join(parts)
+        parts.clear()
+        self._uploads.start(path, data, *upload_options)
 
     def _control_reads(self, request: Request, key: str) -> None:
         match request.operation:

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import BucketError, DisconnectedError, Reply, Request
 from blixard.backups.store_io.s3.bucket_file import read_bucket_file
+from blixard.backups.store_io.task_runner import TASK_OPERATIONS, TaskRunner
+from blixard.fileio.descriptors import SharedDescriptor
 
 if TYPE_CHECKING:
     from blixard.backups.store_io.s3.operations import BucketOperations
@@ -33,8 +35,9 @@ def serve(connection: socket.socket, bucket_file: Path) -> None:
 
 
 def _answer_request(connection: socket.socket, job: _Job, worker: ThreadPoolExecutor) -> None:
-    request, payload_bytes = protocol.receive_request(connection)
-    result = worker.submit(job.execute, request, protocol.receive_bytes(connection, payload_bytes))
+    request, payload_bytes, descriptor = protocol.receive_request(connection)
+    payload = protocol.receive_bytes(connection, payload_bytes)
+    result = worker.submit(job.execute, request, payload, descriptor)
     # A long listing or a slow upload must not look like a hung server to the daemon.
     while not wait([result], _PROGRESS_SECONDS).done:
         if job.take_progress():
@@ -48,12 +51,18 @@ class _Job:
     def __init__(self, bucket_file: Path) -> None:
         self._bucket_file = bucket_file
         self._operations: BucketOperations | None = None
+        self._tasks: TaskRunner | None = None
         self._has_progressed = self._is_loading = False
 
-    def execute(self, request: Request, payload: bytes) -> tuple[Reply, list[bytes]]:
+    def execute(
+        self, request: Request, payload: bytes, descriptor: SharedDescriptor | None
+    ) -> tuple[Reply, list[bytes]]:
         key = str(PurePosixPath(os.fsdecode(request.path)).relative_to(self._bucket_file))
         try:
             self._operations = self._operations or self._open()
+            if request.operation in TASK_OPERATIONS:
+                self._tasks = self._tasks or TaskRunner(self._operations)
+                return self._tasks.execute(request, key, descriptor), []
             return self._operations.execute(request, key, payload)
         except BucketError as error:
             return Reply(errno=error.errno or 0, message=error.strerror or ""), []
@@ -71,6 +80,9 @@ class _Job:
         return has_progressed or self._is_loading or is_waiting
 
     def close(self) -> None:
+        if self._tasks is not None:
+            self._tasks.close()
+            self._tasks = None
         if self._operations is not None:
             self._operations.close()
 

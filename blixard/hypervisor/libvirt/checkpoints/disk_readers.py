@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager
 from enum import Enum
 from pathlib import Path
 
-from blixard.hypervisor.contract.checkpoints import Extent
+from blixard.hypervisor.contract.checkpoints import Extent, LentConnection
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.checkpoint_names import chain_of, check_range
 from blixard.hypervisor.disks.nbd import READS_AS_ZERO, BlockStatus, NbdClient
@@ -81,6 +82,10 @@ class NbdReader:
         except BlixardError:
             self._hold.check()  # prefer the clearer error for an ended session
             raise
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        """Implement DiskReader.lend."""
+        return self._hold.guard(self.connection.lend())
 
     async def _marked_extents(self, runs: Iterable[BlockStatus]) -> list[Extent]:
         # `flags == 1` selects the wanted blocks in both NBD metadata contexts. For a dirty bitmap,

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.checkpoints import DiskReader
+from blixard.hypervisor.contract.checkpoints import DiskReader, LentConnection
 from blixard.hypervisor.disks.checkpoint_names import chain_of
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.rbd_names import is_rbd
@@ -140,6 +140,9 @@ class _SessionReader:
         finally:
             # The snapshot may have been deleted since the session ended, so discard the data.
             self._hold.check()
+
+    def lend(self) -> AbstractContextManager[LentConnection | None]:
+        return self._hold.guard(self._reader.lend())
 
 
 def _log_unexpected_error(error: BaseException) -> None:

@@ -350,9 +350,8 @@ class CheckpointExports:
 
         async def connect_export(disk: ObservedDisk, export: str, context: str) -> NbdClient:
             try:
-                connection = NbdClient(
-                    await asyncio.to_thread(nbd.connect_unix, paths.local_path(paths.socket)),
-                    disk.path,
+                connection = await nbd.connect_client(
+                    paths.local_path(paths.socket), disk.path, lendable=context == nbd.ALLOCATION
                 )
             except OSError as error:
                 raise bitmaps.power_changed_error(uuid) from error
@@ -447,7 +446,7 @@ async def _export_stopped(
             contexts.append(nbd.DEPTH)
             options.append("--allocation-depth")
         data, *status_connections = await servers.enter_async_context(
-            qemu_nbd.serve_disk(path, contexts, *options)
+            qemu_nbd.serve_disk(path, contexts, *options, lendable=True)
         )
         readers.append(
             NbdReader(data, status_connections[0] if status_connections else None, selection, hold)
