@@ -61,6 +61,8 @@ def run(*, quick: bool, progress: Progress) -> Report:
     targets: list[Target] = []
     try:
         _run(ROOT / "scripts" / "guest-image", GUEST)
+        # The server's network namespace cannot reach the package repository.
+        _run(ROOT / "scripts" / "s3-server", "install-seaweedfs")
         for mebibytes in (PIECE_MIB,) if quick else (1024, 10240):
             with _node() as node:
                 progress(f"backing up {mebibytes} MiB")
