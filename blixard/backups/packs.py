@@ -31,7 +31,7 @@ TRAILER = struct.Struct("<I32s")
 
 _ENTRY = struct.Struct("<32sI")
 _COMPRESSED = 1 << 31
-_ZSTD_LEVEL = 3
+_ZSTD_LEVEL = 2
 
 
 class CorruptDataError(Exception):

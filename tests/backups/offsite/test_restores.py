@@ -123,7 +123,9 @@ def test_the_download_of_an_image_continues_after_an_outage_that_was_too_long(
     old.client.wait_vm("imported", [WaitCondition.DEFINED])
     old.client.backup_vm("imported")
     old.copy()
-    new = sites(bucket, name="other", prelude=f"{SMALL_STEPS}transfer.OUTAGE_SECONDS = 1")
+    prelude = f"{SMALL_STEPS}transfer.OUTAGE_SECONDS = 1"
+    # More threads would read the whole image ahead before the outage begins.
+    new = sites(bucket, name="other", prelude=prelude, **{"backup.threads": "1"})
     proxy.choose_fault = lambda line: Fault.UNAVAILABLE if saved_bytes(new) else None
     with pytest.raises(BlixardError, match=r"503.*repeat the restore on node other"):
         new.client.restore_vm("imported", store="offsite")
