@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
+import socket
 import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from blixard.backups.store_io.attached_disk import AttachedDisk
+from blixard.fileio.nbd_connection import NbdConnection
 from blixard.hypervisor.ceph.connection import CephConnection
+from blixard.hypervisor.contract.checkpoints import LentConnection
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.hypervisor.storage.rbd import RbdDriver
 from blixard.model.errors import BlixardError
@@ -59,6 +64,21 @@ async def test_nodes_share_one_base_image_until_its_last_clone_is_gone(
     await interrupted_upload.create(MIB)
     await driver.remove_unused_bases(overlays[0].path, ())
     assert pool.images() == []
+
+
+async def test_lent_connections_write_and_read_a_clone(pool: RbdPool, image: Path) -> None:
+    def attach(lent: LentConnection) -> AttachedDisk:
+        sock = socket.socket(fileno=os.dup(lent.descriptor.fileno()))
+        return AttachedDisk(NbdConnection(sock), lent.compared_bytes)
+
+    overlay, driver, block = overlay_in(pool, image), driver_for(pool), b"new!" * (16 << 10)
+    async with driver.open_writer(overlay.path, 2 * MIB, overlay) as writer:
+        with writer.lend() as lent:
+            assert lent.compared_bytes > MIB
+            attach(lent).write_blocks([(0, block)], 2 * MIB)
+    async with driver.open_reader(overlay.path) as reader:
+        with reader.lend() as lent:
+            assert attach(lent).connection.read([(0, 4), (MIB, 1)]) == [b"new!", b"\xee"]
 
 
 async def test_images_of_other_clusters_and_programs_are_left_alone(
