@@ -208,8 +208,13 @@ class ChunkStore:
 
     def read(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the requested chunks that can be read, each verified."""
-        batches = self.stream(digests, TO_DAEMON)
-        return {digest: chunk.data for batch in batches for digest, chunk in batch.items()}
+        return _collect(self.stream(digests, TO_DAEMON))
+
+    def read_from(
+        self, pack_names: Collection[str], digests: Sequence[bytes]
+    ) -> dict[bytes, bytes]:
+        """Return the requested chunks that can be read from the packs in `pack_names`."""
+        return _collect(self._read_packs(pack_names, digests, TO_DAEMON))
 
     def doubtful(self, digests: Sequence[bytes]) -> set[bytes]:
         """Return the chunks that are in no pack, or only in packs that are marked as damaged."""
@@ -285,6 +290,10 @@ class ChunkStore:
     def _on_pack_damaged(self, pack: str) -> None:
         self.intact_packs.discard(pack)
         self._damaged_packs.add(pack)
+
+
+def _collect(batches: Iterator[Batch]) -> dict[bytes, bytes]:
+    return {digest: chunk.data for batch in batches for digest, chunk in batch.items()}
 
 
 def _split_copies(groups: _Groups, digests: set[bytes]) -> tuple[_Groups, _Groups]:

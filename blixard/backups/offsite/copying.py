@@ -218,6 +218,8 @@ class BackupCopier:
         """Prefer the source store, whose block lists are identical and cost no download."""
         found = self._source.read_if_present(self._source.read, digests)
         if remaining := [digest for digest in digests if digest not in found]:
+            if not self.chunks.writer.unflushed.keys().isdisjoint(remaining):
+                self._finish_packs(())  # A pack can be read only after its upload.
             found |= self.chunks.read(remaining)
         return found
 
