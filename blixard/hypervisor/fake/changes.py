@@ -30,7 +30,7 @@ from blixard.hypervisor.fake.content import DiskContent, LogPosition
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.shared_files import link_or_copy
 
@@ -85,7 +85,8 @@ class FakeChanges(FakeDomains):
         self._begin_call("use_replica", domain.uuid)
         await asyncio.to_thread(write_private, VmFiles(Path(domain.directory)).rollback_note, b"")
         for path, replica_file in files.items():
-            await asyncio.to_thread(link_or_copy, Path(replica_file), Path(path))
+            with file_errors("linking the replica's disks"):
+                await asyncio.to_thread(link_or_copy, Path(replica_file), Path(path))
 
     async def keep_replica(self, uuid: str, directory: str) -> bool:
         note = VmFiles(Path(directory)).rollback_note
