@@ -19,6 +19,7 @@ from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
 from tests.support.simulation import threads
+from tests.system.lab.sequences.model import SHARED_POOL
 from tests.system.sim.cluster.checks.losses import disk_keys
 from tests.system.sim.cluster.world import STORE, World
 
@@ -155,6 +156,9 @@ def _damaged_data(world: World, client: Client) -> Iterator[str]:
 
 def _records(world: World, client: Client) -> Iterator[str]:
     client.set_vm_retention(0)
+    for disk in client.orphaned_disks(SHARED_POOL):
+        if disk.uuid in world.data.losses.orphaned:
+            client.adopt_disk(SHARED_POOL, disk.uuid, VmSpec(name=f"orphan-{disk.uuid[:8]}"))
     state = world.state
     deletions = (
         *(partial(client.delete_vm, vm.name, force=True) for vm in state.vms.values()),

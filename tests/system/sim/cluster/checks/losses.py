@@ -14,7 +14,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_copy import CancelLiveCopy
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import SnapshotState
+from blixard.model.vm import SnapshotState, VmState
 from blixard.model.vm_recovery import RecoverVm, ReturnToOldDisk
 from blixard.state.cluster import ClusterState
 from tests.system.sim.cluster.checks.versions import BLANK, IMAGE, Versions
@@ -44,6 +44,8 @@ class AcceptedLosses:
         self.destroyed: set[str] = set()
         self.kept_stagings: list[tuple[str, str]] = []
         """The node and ID of the replaced files of each live restore whose host was lost."""
+        self.orphaned: set[str] = set()
+        """The UUIDs of the disks that a removed node was creating, which a shared pool may keep."""
         self._requested_at: dict[object, float] = {}
         self._saved: dict[object, Saved] = {}
         self._reverts: dict[str, dict[str, Iterable[int]]] = {}
@@ -150,6 +152,8 @@ class AcceptedLosses:
     def _remove_node(self, node: str, before: ClusterState, after: ClusterState) -> None:
         """The VMs that survive the loss of their node continue from an old disk or a replica."""
         for vm in before.vms_on(node):
+            if vm.uuid not in after.vms and vm.report.state is VmState.CREATING:
+                self.orphaned.add(vm.uuid)
             if (moved := after.vms.get(vm.uuid)) is None or vm.location.is_shared:
                 continue
             if moved.returning_to:
