@@ -380,8 +380,11 @@ def fence_old_node(
         state = operations.fail_migration(state, migration, reason)
     vm = state.vms[vm.uuid]
     for node in nodes_with_disks:
+        # A volume that the VM leaves behind stays in use only on the VM's own node.
+        keeps_none = node != vm.node and state.level >= c.ACTIVITIES_LEVEL
+        names = [disk.volume for disk in vm.spec.disks] if keeps_none else volumes
         state = old_disks.record_old_disk(
-            operations.cancel_cleanup(state, vm.uuid, node), vm, node, volumes
+            operations.cancel_cleanup(state, vm.uuid, node), vm, node, names
         )
     if vm.live_copy and state.level >= c.ACTIVITIES_LEVEL:
         left_behind = (name for name in vm.live_copy.volumes if name not in volumes)

@@ -25,6 +25,7 @@ from blixard.services.authz.actions import command_actions
 from blixard.state import codec
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
+from blixard.state.failover import fence_old_node
 from blixard.state.replication import old_disks
 from blixard.state.scope import Scope
 from blixard.state.tables import vms as vm_table
@@ -297,6 +298,15 @@ def test_failover_fails_a_migration_and_keeps_every_complete_disk(
     )
     assert sorted(old.node for old in after.old_disks.values()) == old_disk_nodes
     assert set(after.loads) == {"n3"}
+
+
+def test_former_source_sets_aside_a_volume_that_stays_on_the_target(state: ClusterState) -> None:
+    state = replace(
+        advance_through(told(state, begin(state)), *TO_TARGET), level=c.ACTIVITIES_LEVEL
+    )
+    after = fence_old_node(state, state.vms[VM], ["data"], "failed over")
+    kept = {old.node: sorted(old.volumes.values()) for old in after.old_disks.values()}
+    assert kept == {"n1": ["data", "late"], "n2": ["data"]}
 
 
 def test_completely_migrated_guest_is_preferred_to_a_replica(state: ClusterState) -> None:
