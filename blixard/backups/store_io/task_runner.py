@@ -110,7 +110,8 @@ class TaskRunner:
                 return partial(self._hash, task, blocks, cpu)
             case tasks.EncodeChunks():
                 blocks = self._hashed.pop(task.hashed, {})
-                data = list(map(memoryview, task.data)) or [blocks[each] for each in task.digests]
+                data = [memoryview(each) for each in task.data]
+                data = data or [blocks[each] for each in task.digests]
                 return partial(self._encode, dict(zip(task.digests, data, strict=True)), cpu)
             case tasks.WritePack():
                 chunks = {digest: self._encoded.pop(digest) for digest in task.digests}
@@ -145,9 +146,11 @@ class TaskRunner:
             self._buffer = descriptor
 
     def _hash(self, task: tasks.HashBlocks, blocks: _Blocks, cpu: _CpuSlot) -> Reply:
-        runs = map(memoryview, task.data or self._disks[task.disk].connection.read(task.ranges))
+        runs = task.data or self._disks[task.disk].connection.read(task.ranges)
         views = [
-            run[at : at + CHUNK_BYTES] for run in runs for at in range(0, len(run), CHUNK_BYTES)
+            memoryview(run)[at : at + CHUNK_BYTES]
+            for run in runs
+            for at in range(0, len(run), CHUNK_BYTES)
         ]
         with cpu:
             digests = list(map(self._cipher.digest, views))

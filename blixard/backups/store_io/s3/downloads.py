@@ -44,7 +44,8 @@ class Downloads:
             return
         with self._lock:
             kept = self._prefetched
-            kept[span] = kept.pop(span, None) or self._executor.submit(self._client.get, *span)
+            download = kept.pop(span, None)
+            kept[span] = download or self._executor.submit(self._client.get, *span)
             while (
                 len(kept) > _PREFETCHES_MAX
                 or sum(each.end - each.start for each in kept) > PREFETCH_BYTES_MAX
