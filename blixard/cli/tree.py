@@ -336,6 +336,11 @@ _POLICY = _group(
     """,
     *_commands("access.policy", "list set check delete"),
 )
+_TENANT = _group(
+    "tenant",
+    "Show what a tenant owns, and plan its removal.",
+    *_commands("access.tenant", "show plan-removal"),
+)
 _QUOTA = _group(
     "quota",
     "Limit the resources that each tenant can use.",
@@ -410,6 +415,7 @@ ROOT = Group(
             _TOKEN,
             _CERT,
             _POLICY,
+            _TENANT,
             _QUOTA,
             _AUDIT,
         ),

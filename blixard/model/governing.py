@@ -56,12 +56,25 @@ class BackupAmounts(Value, frozen=True):
     backup_mib: int = 0
 
 
+class ExtraAmounts(Value, frozen=True):
+    """A tenant's usage of, or limits for, image files, saved memory and host devices.
+
+    In a limit, 0 means unlimited. These amounts are not part of `Amounts`, because an older client
+    would reset them whenever it replaces a tenant's limits.
+    """
+
+    image_mib: int = 0
+    saved_memory_mib: int = 0
+    devices: int = 0
+
+
 class QuotaRecord(Value, frozen=True):
     """A tenant's quota in the replicated state."""
 
     tenant: str
     limits: Amounts
     backup_limits: BackupAmounts | UnsetType = UNSET
+    extra_limits: ExtraAmounts | UnsetType = UNSET
 
 
 class TenantQuota(Value, frozen=True):
@@ -80,3 +93,18 @@ class TenantQuota(Value, frozen=True):
     backup_limits: BackupAmounts = BackupAmounts()
     backup_used: BackupAmounts | None = None
     revision: int = 0
+    extra_limits: ExtraAmounts = ExtraAmounts()
+    extra_used: ExtraAmounts = ExtraAmounts()
+
+
+class TenantResource(Value, frozen=True):
+    """Something that a tenant owns, or that names the tenant.
+
+    `removal` has the commands that remove the resource, if the caller has asked for a plan. A plan
+    has no commands where an administrator has to decide, and `detail` then says why.
+    """
+
+    kind: str = ""
+    name: str = ""
+    detail: str = ""
+    removal: tuple[str, ...] = ()

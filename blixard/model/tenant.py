@@ -12,7 +12,7 @@ DEFAULT = "default"
 SHARED = "shared"
 """The tenant whose images all tenants may use. It owns only images."""
 OWNERSHIP_LEVEL = 22
-"""Feature level from which ApplyVm has a selector, and a VM's backup status is per tenant."""
+"""Feature level of ApplyVm's selector, of transfers of backups, and of extra limits in quotas."""
 
 
 def named(stored: str | UnsetType) -> str:

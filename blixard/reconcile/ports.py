@@ -42,8 +42,8 @@ class ReconcilePorts:
     paths in the data directory, and `pools.paths` has the paths of disks in any pool.
 
     `slots` is a semaphore that a task acquires in order to create, start or remove something. The
-    task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
-    for their place in the autostart order. `status_notes` and `security_group_notes` hold other
+    task must not wait for other tasks while it holds a slot. `held_back` has the message of each VM
+    that waits in the autostart order. `status_notes` and `security_group_notes` hold other
     loops' status messages by VM UUID. The `before_stop_hooks` are awaited with the UUID of a guest
     that has shut down, before the stop is reported. `replica_checkpoints` has the newest disk
     checkpoint that this node has sent to each replica, by VM UUID and replica node. The checkpoint
@@ -66,7 +66,7 @@ class ReconcilePorts:
     permits: PermitFiles
     replicas: ReplicaStore
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))
-    held_back: set[str] = field(default_factory=set)
+    held_back: dict[str, str] = field(default_factory=dict)
     status_notes: dict[str, str] = field(default_factory=dict)
     security_group_notes: dict[str, str] = field(default_factory=dict)
     before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)

@@ -353,6 +353,7 @@ METHODS: tuple[Method, ...] = (
     _row(_POLICY, g.DeletePolicyRequest, g.PolicyReply, "policy.write", _REPLICATED),
     _row(_POLICY, g.CheckPolicyRequest, g.CheckPolicyReply, "policy.read"),
     _row(_QUOTA, g.SetTenantQuotaRequest, g.TenantQuotaReply, "quota.write", _REPLICATED),
+    _row(_QUOTA, g.GetTenantRequest, g.GetTenantReply),
     _row(_QUOTA, g.GetTenantQuotaRequest, g.TenantQuotaReply),
     _row(_QUOTA, g.ListTenantQuotasRequest, g.ListTenantQuotasReply),
     _row(_QUOTA, g.RemoveTenantQuotaRequest, g.TenantQuotaReply, "quota.write", _REPLICATED),

@@ -5,15 +5,18 @@ A tenant is never created explicitly, so a mistyped name would silently start a 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from typing import Any
 
 from msgspec.structs import replace
 
+from blixard.model.requests import CreateTokenRequest
 from blixard.model.requests.policies import SetTenantQuotaRequest
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.schema.methods import BY_KEY, Effect, Kind
+from blixard.services.access.tenants import leftover_warning
 from blixard.services.base.context import CallContext
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
@@ -35,8 +38,8 @@ def with_tenant_warnings(method_key: str, handle: Callable[..., Any]) -> Callabl
     return _wrap_stream(handle) if method.kind is Kind.SERVER_STREAM else _wrap_unary(handle)
 
 
-def new_tenant_warnings(ctx: CallContext) -> tuple[str, ...]:
-    """Return a warning for each tenant in the request that does not exist yet.
+async def new_tenant_warnings(ctx: CallContext) -> tuple[str, ...]:
+    """Return a warning for each named tenant that does not exist yet, or seems abandoned.
 
     A caller that is limited to certain tenants gets no warning, because it can name only those
     tenants.
@@ -48,10 +51,15 @@ def new_tenant_warnings(ctx: CallContext) -> tuple[str, ...]:
     if not requested or ctx.call.principal.tenants:
         return ()
     state, sets_quota = ctx.node_ctx.state, isinstance(request, SetTenantQuotaRequest)
-    new = sorted(requested - quotas.known_tenants(state))
-    return tuple(
-        _new_tenant_warning(state, name, "" if sets_quota else _quota_note(state)) for name in new
-    )
+    warnings = {
+        name: _new_tenant_warning(state, name, "" if sets_quota else _quota_note(state))
+        for name in requested - quotas.known_tenants(state)
+    }
+    if isinstance(request, CreateTokenRequest):
+        names = sorted(requested)
+        leftovers = await asyncio.gather(*(leftover_warning(ctx, name) for name in names))
+        warnings |= {name: text for name, text in zip(names, leftovers, strict=True) if text}
+    return tuple(warnings[name] for name in sorted(warnings))
 
 
 def _quota_note(state: ClusterState) -> str:
@@ -70,7 +78,7 @@ def _new_tenant_warning(state: ClusterState, name: str, quota_note: str) -> str:
 
 def _wrap_unary(handle: Callable[[CallContext, Any], Awaitable[Any]]) -> Callable[..., Any]:
     async def wrapper(ctx: CallContext, request: Any) -> Any:
-        warnings = new_tenant_warnings(ctx)
+        warnings = await new_tenant_warnings(ctx)
         reply = await handle(ctx, request)
         return _add_warnings(reply, warnings)
 
@@ -79,7 +87,7 @@ def _wrap_unary(handle: Callable[[CallContext, Any], Awaitable[Any]]) -> Callabl
 
 def _wrap_stream(handle: Callable[[CallContext, Any], AsyncIterator[Any]]) -> Callable[..., Any]:
     async def wrapper(ctx: CallContext, request: Any) -> AsyncGenerator[Any, None]:
-        warnings, items = new_tenant_warnings(ctx), handle(ctx, request)
+        warnings, items = await new_tenant_warnings(ctx), handle(ctx, request)
         assert isinstance(items, AsyncGenerator)
         async with aclosing(items):
             async for item in items:

@@ -19,7 +19,7 @@ from blixard.model.live_copy import LIVE_COPY_LEVEL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.state import pool_requests
-from blixard.state.access import quotas
+from blixard.state.access import extra_quotas, quotas
 from blixard.state.activities import early_checks
 from blixard.state.backup import drills, live_copies
 from blixard.state.cluster import ClusterState
@@ -96,6 +96,7 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
         after, key = spec.rule(state, command, command.body)
         if command.level >= c.POOLS_LEVEL:
             pool_requests.check(state, after, command.body)
+        extra_quotas.check(state, after, command.body)  # Earlier levels have no such limits.
         if command.level >= DEVICES_LEVEL:
             after = device_assignments.update(state, after, command)
         if command.level >= c.PLACEMENT_LEVEL:

@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
-from blixard.model.governing import Amounts, BackupAmounts
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.placement import BALANCING_FIELDS
@@ -231,7 +231,9 @@ def quota_fields(before: ClusterState, command: c.Command, body: c.PutQuota) -> 
     old = before.quotas.get(body.quota.tenant)
     old_limits = asdict(Amounts() if old is None else old.limits)
     old_limits |= asdict((old and old.backup_limits) or BackupAmounts())
+    old_limits |= asdict((old and old.extra_limits) or ExtraAmounts())
     new = asdict(body.quota.limits) | asdict(body.quota.backup_limits or BackupAmounts())
+    new |= asdict(body.quota.extra_limits or ExtraAmounts())
     return tuple(f"{name}={limit}" for name, limit in new.items() if limit != old_limits[name])
 
 

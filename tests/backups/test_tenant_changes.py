@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import Code, Reason
+from blixard.model.governing import TenantResource
 from blixard.model.image import CatalogEntry
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 from blixard.state import codec
@@ -150,3 +151,39 @@ async def test_a_failed_drill_is_a_problem_of_the_vm_only_with_its_backup(
     assert "drill_failed" not in str(await blue.problems())
     await node.apply(backups_from="default")
     assert "drill_failed" in str(await blue.problems())
+
+
+async def test_a_new_team_is_warned_about_the_backups_of_an_earlier_team(
+    node: InProcessNode,
+) -> None:
+    await node.apply("shop", image="tiny:1", tenant="ops")
+    await back_up(node, "shop")
+    await node.apply("shop", state=DesiredState.ABSENT)
+    await node.wait("shop", WaitCondition.ABSENT)
+    for digit, expected in (("1", True), ("2", False)):
+        request = r.CreateTokenRequest(
+            id=digit * 12,
+            name=digit,
+            role=Role.OPERATOR,
+            secret_sha256=digit * 64,
+            tenants=("ops",),
+        )
+        warnings = str((await node.call("TokenService/CreateToken", request)).warnings)
+        assert ("still owns (backups)" in warnings) is expected and "is new" not in warnings
+
+
+async def test_a_tenant_sees_only_what_it_may_list(node: InProcessNode) -> None:
+    await back_up(node)
+    await node.apply(new_tenant="blue", new_name="secret")
+    admin, former = client_of(node), client_of(node, Role.OPERATOR, ("default",))
+    await admin.create_token("ci", Role.VIEWER, tenants=["default"])
+    found = await former.tenant("default")
+    assert found.resources == (TenantResource("backups", "web1", "1 in nas"),)
+    assert "tokens, policies" in found.warnings[-1]
+    assert (await expect_error(former.tenant("blue"))).code is Code.NOT_FOUND
+    plan = client_of(node, Role.ADMIN, ("blue",)).tenant("blue", plan_removal=True)
+    assert (await expect_error(plan)).code is Code.PERMISSION_DENIED
+    await admin.set_policy(
+        "hide", 'forbid (principal, action, resource) when { resource.name == "web1" };'
+    )
+    assert not (await former.tenant("default")).resources

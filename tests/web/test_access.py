@@ -55,8 +55,13 @@ def test_quota_and_policy_are_set_and_removed(ui: Ui, cluster: WebCluster) -> No
     press(page, "Set quota")
     dialog = change(page, "quota.set")
     fill(dialog, **{"tenant": "globex", "limits.vms": "3", "limits.memory_mib": "1.5"})
+    fill(dialog, **{"extra_limits.devices": "2"})
     confirm(dialog)
     assert cluster.client.quota("globex").limits == Amounts(vms=3, memory_mib=1536)
+    assert cluster.client.quota("globex").extra_limits.devices == 2
+    choose(page, "Actions for globex", "Show resources")
+    expect(row(page, "Resources", "globex")).to_contain_text("quota")
+    page.keyboard.press("Escape")
     choose(page, "Actions for globex", "Remove quota")
     confirm(change(page, "quota.remove"))
     expect(row(page, "Tenant quotas", "globex")).to_have_count(0)

@@ -12,7 +12,7 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import size_mib
-from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, TenantQuota
 from blixard.model.syntax.sizes import format_bytes, format_mib
 
 Tenant = Annotated[
@@ -33,7 +33,8 @@ def _total(what: str) -> Any:
 @command(
     "quota set",
     option_groups={
-        "Limit options": "--vms --vcpus --memory --disk --images --backups --backup-size"
+        "Limit options": "--vms --vcpus --memory --disk --images --backups --backup-size "
+        "--image-size --saved-memory --devices"
     },
 )
 async def set_(
@@ -46,6 +47,9 @@ async def set_(
     images: Annotated[int | None, _count("images")] = None,
     backups: Annotated[int | None, _count("backups in each store")] = None,
     backup_size: Annotated[int | None, _total("size of the backups in each store")] = None,
+    image_size: Annotated[int | None, _total("size of the image files")] = None,
+    saved_memory: Annotated[int | None, _total("guest memory in snapshots")] = None,
+    devices: Annotated[int | None, _count("host devices")] = None,
 ) -> None:
     """Set a tenant's resource limits.
 
@@ -56,11 +60,10 @@ async def set_(
     Examples:
         blixard quota set acme --vms 20 --vcpus 64 --memory 256GiB --disk 2TiB
     """
-    given = {"vms": vms, "vcpus": vcpus, "memory_mib": memory, "disk_mib": disk, "images": images}
-    changes = {name: value for name, value in given.items() if value is not None}
-    given = {"backups": backups, "backup_mib": backup_size}
-    backup_changes = {name: value for name, value in given.items() if value is not None}
-    if not changes and not backup_changes:
+    changes = _given(vms=vms, vcpus=vcpus, memory_mib=memory, disk_mib=disk, images=images)
+    backup_changes = _given(backups=backups, backup_mib=backup_size)
+    extra_changes = _given(image_mib=image_size, saved_memory_mib=saved_memory, devices=devices)
+    if not (changes or backup_changes or extra_changes):
         raise typer.BadParameter(
             "give at least one limit", param_hint="--vms, --vcpus, --memory ..."
         )
@@ -69,6 +72,7 @@ async def set_(
         tenant,
         replace(quota.limits, **changes),
         backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
+        extra_limits=replace(quota.extra_limits, **extra_changes) if extra_changes else None,
     )
     session.show_result(
         reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}"
@@ -111,6 +115,10 @@ async def remove(session: Session, tenant: Tenant) -> None:
     session.show_result({"tenant": tenant}, f"the quota of {tenant} is removed")
 
 
+def _given(**limits: int | None) -> dict[str, int]:
+    return {name: value for name, value in limits.items() if value is not None}
+
+
 def _table(quotas: Sequence[TenantQuota]) -> str:
     headers = ["TENANT", "VMS", "VCPUS", "MEMORY", "DISK", "IMAGES"]
     rows = [[quota.tenant, *_usage_cells(quota.used, quota.limits)] for quota in quotas]
@@ -118,11 +126,16 @@ def _table(quotas: Sequence[TenantQuota]) -> str:
         headers += ["BACKUPS", "BACKUP SIZE"]
         for row, quota in zip(rows, quotas, strict=True):
             row.extend(_usage_cells(quota.backup_used, quota.backup_limits))
+    if any(quota.extra_limits != ExtraAmounts() for quota in quotas):
+        headers += ["IMAGE SIZE", "SAVED MEMORY", "DEVICES"]
+        for row, quota in zip(rows, quotas, strict=True):
+            row.extend(_usage_cells(quota.extra_used, quota.extra_limits))
     return table(headers, rows)
 
 
 def _usage_cells(
-    used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts
+    used: Amounts | BackupAmounts | ExtraAmounts | None,
+    limits: Amounts | BackupAmounts | ExtraAmounts,
 ) -> Iterable[str]:
     for name in limits.__struct_fields__:
         format_amount = _format_size if name.endswith("_mib") else str

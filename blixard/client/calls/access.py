@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from blixard.client.calls.base import Calls, present
 from blixard.model import requests as r
 from blixard.model.cluster import Role, Token
-from blixard.model.governing import Amounts, BackupAmounts, Policy, TenantQuota
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, Policy, TenantQuota
 from blixard.model.requests import policies as g
 from blixard.security import tokens
 
@@ -118,6 +118,13 @@ class AccessCalls(Calls):
         """
         return (await self._unary(g.CheckPolicyRequest(text=text), g.CheckPolicyReply)).policies
 
+    async def tenant(self, tenant: str, *, plan_removal: bool = False) -> g.GetTenantReply:
+        """List everything that a tenant owns, or that names the tenant.
+
+        :param plan_removal: add the commands that remove each resource. Nothing is changed.
+        """
+        return await self._unary(g.GetTenantRequest(tenant, plan_removal), g.GetTenantReply)
+
     async def quotas(self) -> tuple[TenantQuota, ...]:
         """List the limits and usage of all tenants."""
         return (await self._unary(g.ListTenantQuotasRequest(), g.ListTenantQuotasReply)).quotas
@@ -133,15 +140,18 @@ class AccessCalls(Calls):
         limits: Amounts,
         *,
         backup_limits: BackupAmounts | None = None,
+        extra_limits: ExtraAmounts | None = None,
         expect_revision: int = 0,
     ) -> g.TenantQuotaReply:
         """Replace a tenant's limits, where 0 means unlimited.
 
-        Without `backup_limits`, the tenant's backup limits are unchanged.
+        Without `backup_limits` or `extra_limits`, those limits are unchanged.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
-        request = g.SetTenantQuotaRequest(tenant, limits, backup_limits, expect_revision)
+        request = g.SetTenantQuotaRequest(
+            tenant, limits, backup_limits, expect_revision, extra_limits
+        )
         return await self._unary(request, g.TenantQuotaReply)
 
     async def remove_quota(self, tenant: str) -> None:

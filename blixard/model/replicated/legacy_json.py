@@ -12,6 +12,7 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"extra_limits":null}',
     b',"backups_from":""}',
     b',"selector":{}}',
     b',"add_labels":{},"remove_labels":[]}',

@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.governing import Amounts, BackupAmounts, Policy, TenantQuota
+from blixard.model.governing import (
+    Amounts,
+    BackupAmounts,
+    ExtraAmounts,
+    Policy,
+    TenantQuota,
+    TenantResource,
+)
 
 
 class ListPoliciesRequest(Value, frozen=True):
@@ -48,13 +55,14 @@ class CheckPolicyReply(Value, frozen=True):
 class SetTenantQuotaRequest(Value, frozen=True):
     """`limits` replace the current limits; 0 means unlimited.
 
-    Without `backup_limits`, the tenant's backup limits are unchanged.
+    Without `backup_limits` or `extra_limits`, those limits are unchanged.
     """
 
     tenant: str = ""
     limits: Amounts = Amounts()
     backup_limits: BackupAmounts | None = None
     expect_revision: int = 0
+    extra_limits: ExtraAmounts | None = None
 
 
 class GetTenantQuotaRequest(Value, frozen=True):
@@ -76,4 +84,18 @@ class RemoveTenantQuotaRequest(Value, frozen=True):
 class TenantQuotaReply(Value, frozen=True):
     changed: bool = False
     quota: TenantQuota | None = None
+    warnings: tuple[str, ...] = ()
+
+
+class GetTenantRequest(Value, frozen=True):
+    """`plan_removal` adds the commands that remove each resource. The call changes nothing."""
+
+    tenant: str = ""
+    plan_removal: bool = False
+
+
+class GetTenantReply(Value, frozen=True):
+    """`resources` are in the order of their removal. `warnings` say what the list may lack."""
+
+    resources: tuple[TenantResource, ...] = ()
     warnings: tuple[str, ...] = ()

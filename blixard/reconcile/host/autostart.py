@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Mapping
+from functools import cache
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -17,6 +18,7 @@ from msgspec import UNSET
 from blixard.model.base import Value
 from blixard.model.replicated.records import VmRecord
 from blixard.model.start_order import awaited_tenants, has_turn, lowest_orders
+from blixard.model.syntax.durations import roughly
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
 from blixard.state.cluster import ClusterState
@@ -157,6 +159,35 @@ def starting_orders(
         if seconds > orders.get((vm.owner, vm.spec.autostart_order), 0.0):
             orders[vm.owner, vm.spec.autostart_order] = seconds
     return orders
+
+
+def wait_messages(waiting: Iterable[VmRecord], unfinished: Iterable[VmRecord]) -> dict[str, str]:
+    """Return the status message of each waiting VM, by UUID.
+
+    Each change of a message is a report in the log. A message therefore has no countdown, and names
+    the unfinished VM with the longest delay, or else the last before the waiting VM.
+    """
+    ranked = sorted(
+        unfinished,
+        key=lambda vm: (vm.spec.autostart_delay_seconds, vm.spec.autostart_order, vm.name),
+        reverse=True,
+    )
+
+    @cache
+    def message(tenant: str, order: int) -> str:
+        awaited, cause = awaited_tenants(tenant), "earlier VMs"
+        earlier = (vm for vm in ranked if vm.spec.autostart_order < order and vm.owner in awaited)
+        if vm := next(earlier, None):
+            name = f"VM {vm.name}" if vm.owner == tenant else f"a VM of tenant {vm.owner}"
+            cause = f"{name} on {vm.node}"
+            if seconds := vm.spec.autostart_delay_seconds:
+                cause += f" and its start delay of {roughly(seconds)}"
+        return (
+            f"waiting in the autostart order after the host boot for {cause}. To start this VM "
+            "now, set its autostart order to 0"
+        )
+
+    return {vm.uuid: message(vm.owner, vm.spec.autostart_order) for vm in waiting}
 
 
 def earlier_remote_vms(state: ClusterState, node: str, turns: Mapping[str, int]) -> list[VmRecord]:

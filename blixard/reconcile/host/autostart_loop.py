@@ -39,6 +39,7 @@ from blixard.reconcile.host.autostart import (
     plan_next_starts,
     prune_finished,
     starting_orders,
+    wait_messages,
     without_vms,
 )
 from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
@@ -207,11 +208,17 @@ class AutostartLoop:
         return vm.settled and self._ports.node in self._ports.state().cordons
 
     def _hold_back_due_vms(self, boot: BootRecord) -> None:
-        """Hold back the VMs that are still due, and wake the workers of the released VMs."""
-        released = self._ports.held_back - boot.due.keys()
-        self._ports.held_back.clear()
-        self._ports.held_back.update(boot.due)
-        for uuid in released:
+        """Hold back the VMs that are still due, and wake the workers whose wait has changed."""
+        cluster, held_back, vms = self._cluster_order, self._ports.held_back, self._vms(boot.due)
+        now = self._now()
+        nearby = (*vms.values(), *cluster.failed_over_vms())
+        unfinished = [vm for vm in nearby if starting_orders(boot, [vm], self._first_seen, now)]
+        waiting = filter(None, map(vms.get, boot.due))
+        messages = wait_messages(waiting, unfinished + cluster.awaited_vms)
+        changed = [uuid for uuid in held_back if held_back[uuid] != messages.get(uuid)]
+        held_back.clear()
+        held_back.update(messages)
+        for uuid in changed:
             self._wake_vm(uuid)
 
     async def _propose_start_is_refused(self, vm: VmRecord) -> bool:

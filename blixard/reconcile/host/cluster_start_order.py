@@ -40,6 +40,8 @@ class ClusterStartOrder:
         self._ask_again_at = -math.inf
         self._awaited_nodes: list[str] = []
         self._first_nodes: dict[str, str] = {}
+        self.awaited_vms: list[VmRecord] = []
+        """The earlier VMs that other nodes had yet to finish at the last question."""
 
     def publish(self, orders: Collection[tuple[str, int]]) -> None:
         """Let other nodes wait for this node's VMs with these tenants and orders."""
@@ -72,6 +74,7 @@ class ClusterStartOrder:
             expected.setdefault(vm.node, []).append((vm.owner, vm.spec.autostart_order))
         answers = await self._exchange.ask(sorted(expected))
         waiting, awaited = set[str](), []
+        self.awaited_vms = []
         for node, places in sorted(expected.items()):
             if (progress := answers.get(node)) is None or not progress.knows_starts:
                 orders = lowest_orders(places if clock() < self._give_up_at else ())
@@ -80,6 +83,11 @@ class ClusterStartOrder:
             if late := {name for name, order in turns.items() if not has_turn(name, order, orders)}:
                 waiting |= late
                 awaited.append(node)
+                self.awaited_vms += (
+                    vm
+                    for vm in earlier
+                    if vm.node == node and vm.spec.autostart_order >= orders.get(vm.owner, math.inf)
+                )
         if awaited and awaited != self._awaited_nodes:
             _log.info("waiting for earlier VMs on other nodes", orders=turns, nodes=awaited)
         self._awaited_nodes = awaited

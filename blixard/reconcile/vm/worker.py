@@ -70,11 +70,6 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
 
 
-AUTOSTART_WAIT_MESSAGE = (
-    "waiting for VMs earlier in the autostart order to start after the host boot. To start this "
-    "VM now, set its autostart order to 0"
-)
-
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}
 _STEPS_REPORTING_LAYOUT = {Step.NOTHING, Step.UPDATE, Step.RELEASE}
 """UPDATE is included because it repeats for as long as the guest holds on to a removed device."""
@@ -266,13 +261,11 @@ class VmWorker:
         if (
             observed is not None
             and planned.step is Step.START
-            and self._uuid in self._ports.held_back
+            and (wait := self._ports.held_back.get(self._uuid))
         ):
             await self._reporter.report(
                 record,
-                replace(
-                    observation_report(record, observed, done=False), message=AUTOSTART_WAIT_MESSAGE
-                ),
+                replace(observation_report(record, observed, done=False), message=wait),
             )
             await live_changes.report_result(self._ports, record, observed)
             return NextRound()

@@ -8,16 +8,25 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import compute
 from blixard.model.errors import BlixardError, Code
-from blixard.model.governing import BackupAmounts, Policy, PolicyRecord, QuotaRecord, TenantQuota
+from blixard.model.governing import (
+    BackupAmounts,
+    ExtraAmounts,
+    Policy,
+    PolicyRecord,
+    QuotaRecord,
+    TenantQuota,
+)
 from blixard.model.replicated import commands as c
 from blixard.model.requests import policies as r
 from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
+from blixard.services.access.tenants import check_tenant_is_visible
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.revisions import content_revision, quota_revision
-from blixard.state.access import quotas
+from blixard.state.access import extra_quotas, quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 
@@ -95,6 +104,9 @@ class QuotaService:
             if backup_limits != BackupAmounts():
                 ctx.check_level(c.INTEGRITY_LEVEL)
                 quota = replace(quota, backup_limits=backup_limits)
+            extra_limits = request.extra_limits or quotas.extra_limits(state, request.tenant)
+            if extra_limits != ExtraAmounts():
+                quota = replace(quota, extra_limits=extra_limits)
             old = state.quotas.get(request.tenant)
             body = c.PutQuota(quota=quota, before=old if request.expect_revision else UNSET)
             return Decision(body=None if old == quota else body)
@@ -107,11 +119,7 @@ class QuotaService:
         self, ctx: CallContext, request: r.GetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
         """Return a tenant's limits and usage. A tenant outside the caller's scope is NOT_FOUND."""
-        caller_tenants = ctx.call.principal.tenants
-        if caller_tenants and request.tenant not in caller_tenants:
-            raise BlixardError(
-                Code.NOT_FOUND, f"there is no tenant {request.tenant}", field="tenant"
-            )
+        check_tenant_is_visible(ctx, request.tenant)
         (quota,) = await _quotas_with_backup_usage(ctx, [request.tenant])
         return r.TenantQuotaReply(quota=quota)
 
@@ -162,6 +170,8 @@ def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
         own=tenant in state.quotas,
         backup_limits=quotas.backup_limits(state, tenant),
         revision=quota_revision(state, tenant),
+        extra_limits=quotas.extra_limits(state, tenant),
+        extra_used=extra_quotas.usage(state, tenant),
     )
 
 
@@ -170,4 +180,5 @@ async def _quotas_with_backup_usage(
 ) -> tuple[TenantQuota, ...]:
     used = await backup_quota.backup_usage(ctx.node_ctx.backup_ports, tenants)
     state = ctx.node_ctx.state
-    return tuple(replace(_quota_view(state, name), backup_used=used.get(name)) for name in tenants)
+    views = (replace(_quota_view(state, name), backup_used=used.get(name)) for name in tenants)
+    return await compute(lambda: tuple(views))

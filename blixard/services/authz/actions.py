@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.governing import Amounts
+from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.image import Placing
 from blixard.model.offsite import PutOffsiteCopy
 from blixard.model.operation import MigrationWay, PlannedWay
@@ -273,7 +273,7 @@ def _drop_image_actions(state: ClusterState, body: c.DropImage, called: str) -> 
 
 
 def _put_quota_actions(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[Action]:
-    if body.quota.limits == Amounts() and body.quota.backup_limits is UNSET:  # no limit at all
+    if body.quota == QuotaRecord(body.quota.tenant, Amounts()):  # no limit at all
         yield Action("QuotaService/RemoveTenantQuota", CLUSTER, implied=True)
 
 

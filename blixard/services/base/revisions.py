@@ -17,6 +17,7 @@ import msgspec
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.governing import ExtraAmounts
 from blixard.model.image import Placing
 from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
 from blixard.state.access import quotas
@@ -45,7 +46,8 @@ def content_revision(*settings: object) -> int:
 def quota_revision(state: ClusterState, tenant: str) -> int:
     """Return the revision of the limits that apply to a tenant."""
     limits = quotas.limits(state, tenant, state.level)
-    return content_revision(limits, quotas.backup_limits(state, tenant))
+    extra = {quotas.extra_limits(state, tenant)} - {ExtraAmounts()}  # Older nodes must agree.
+    return content_revision(limits, quotas.backup_limits(state, tenant), *extra)
 
 
 def image_revision(placing: Placing) -> int:

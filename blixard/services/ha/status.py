@@ -12,6 +12,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.views import ha as views
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.waits import is_awaited
+from blixard.state.scope import ScopedState
 
 
 async def get_ha_status(ctx: CallContext, request: r.GetHaStatusRequest) -> r.HaStatusReply:
@@ -56,10 +57,11 @@ async def _change(
 async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
     """Return where each VM would start if a host failed now."""
     state, now_ms = ctx.node_ctx.state, ctx.node_ctx.now_ms()
+    complete = ctx.node_ctx.state_machine.state
     if not request.without:
-        losses = await compute(views.host_losses, state, now_ms)
+        losses = await compute(views.host_losses, state, now_ms, complete)
     elif request.without in state.nodes or request.without in state.members:
-        losses = (await compute(views.host_loss, state, request.without, now_ms),)
+        losses = (await compute(views.host_loss, state, request.without, now_ms, complete),)
     else:
         raise BlixardError(
             Code.NOT_FOUND,
@@ -71,7 +73,8 @@ async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
 
 async def _status(ctx: CallContext, state: ClusterState, *, changed: bool) -> r.HaStatusReply:
     # Simulate whole hosts, because the VMs of one host compete for capacity.
-    losses = await compute(views.host_losses, state, ctx.node_ctx.now_ms())
+    complete = ctx.node_ctx.state_machine.state if isinstance(state, ScopedState) else None
+    losses = await compute(views.host_losses, state, ctx.node_ctx.now_ms(), complete)
     visible = ctx.node_ctx.state
     vms = (vm for loss in losses for vm in loss.vms if visible.vm(vm.name))
     return r.HaStatusReply(

@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct
 
 from blixard.model.drill import DrillSchedule
 from blixard.model.forward import LOOPBACK, Forward
-from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, QuotaRecord
 from blixard.model.hardware import NEWEST_REVISION
 from blixard.model.image import ImageFormat, Placing
 from blixard.model.offsite import EVERY_SECONDS_DEFAULT, OffsiteCopySpec
@@ -66,6 +66,8 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
     (Amounts, "memory_mib"): ("memory", size),
     (Amounts, "disk_mib"): ("disk", size),
     (BackupAmounts, "backup_mib"): ("backup_size", size),
+    (ExtraAmounts, "image_mib"): ("image_size", size),
+    (ExtraAmounts, "saved_memory_mib"): ("saved_memory", size),
     (BackupScheduleSpec, "all_vms"): ("all", _plain),
     (BackupScheduleSpec, "every_seconds"): ("every", duration),
     (OffsiteCopySpec, "every_seconds"): ("every", duration),
@@ -164,6 +166,8 @@ def quota_options(quota: QuotaRecord) -> Options:
     limits = spec_options(quota.limits)
     if quota.backup_limits is not UNSET:
         limits |= spec_options(quota.backup_limits)
+    if quota.extra_limits is not UNSET:
+        limits |= spec_options(quota.extra_limits)
     # A quota without limits exempts its tenant from the default quota, and a task without any limit
     # would not create it.
     return {"tenant": quota.tenant, **(limits or {"vms": 0})}

@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from blixard.model.errors import invalid
-from blixard.model.governing import LIMIT_MAX, POLICY_BYTES_MAX, Amounts, BackupAmounts
+from blixard.model.governing import (
+    LIMIT_MAX,
+    POLICY_BYTES_MAX,
+    Amounts,
+    BackupAmounts,
+    ExtraAmounts,
+)
 from blixard.model.syntax.rule import Rule, check_fields, or_empty
 from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
 
@@ -38,4 +44,8 @@ LIMITS = Rule(lambda value, field: check_fields(value, AMOUNTS, f"{field}."))
 BACKUP_AMOUNTS = dict.fromkeys(BackupAmounts.__struct_fields__, AMOUNTS["vms"])
 BACKUP_LIMITS = Rule(
     lambda value, field: None if value is None else check_fields(value, BACKUP_AMOUNTS, f"{field}.")
+)
+EXTRA_AMOUNTS = dict.fromkeys(ExtraAmounts.__struct_fields__, AMOUNTS["vms"])
+EXTRA_LIMITS = Rule(
+    lambda value, field: None if value is None else check_fields(value, EXTRA_AMOUNTS, f"{field}.")
 )

@@ -53,6 +53,7 @@ _FIELD_LEVELS = {
     "checksum": c.SOURCE_LEVEL,
     "new_tenant": c.TEAMS_LEVEL,
     "backups_from": OWNERSHIP_LEVEL,
+    "extra_limits": OWNERSHIP_LEVEL,
     "delegated": c.TEAMS_LEVEL,
     "home": c.PLACEMENT_LEVEL,
     "by_load": c.BALANCING_LEVEL,

@@ -27,6 +27,7 @@ from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
+from blixard.state.scope import ScopedState
 from blixard.state.vm import crashes, detached_volumes
 
 T = TypeVar("T")
@@ -49,9 +50,18 @@ def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
     return _vm_view(state, assignment, _node_blockers(state, vm.node), now_ms)
 
 
-def host_loss(state: ClusterState, node: str, now_ms: int) -> HostLoss:
-    """Return what would happen to the VMs with high availability if the node's host failed now."""
-    assignments = forecast_host(state, node, _failure_time_ms(state, node, now_ms))
+def host_loss(
+    state: ClusterState, node: str, now_ms: int, complete: ClusterState | None = None
+) -> HostLoss:
+    """Return what would happen to the VMs with high availability if the node's host failed now.
+
+    :param complete: the state of all tenants, whose hidden VMs compete for capacity too.
+    """
+    failed_at_ms = _failure_time_ms(state, node, now_ms)
+    assignments = forecast_host(complete or state, node, failed_at_ms)
+    if complete is not None and isinstance(state, ScopedState):
+        visible = (found for found in assignments if state.vm(found.vm.name))
+        assignments = [_for_tenant(state, found, failed_at_ms) for found in visible]
     blocker = _node_blocker(state, node)
     vms = tuple(_vm_view(state, assignment, blocker, now_ms) for assignment in assignments)
     has_quorum = keeps_quorum(state, node)
@@ -63,9 +73,21 @@ def host_loss(state: ClusterState, node: str, now_ms: int) -> HostLoss:
     )
 
 
-def host_losses(state: ClusterState, now_ms: int) -> tuple[HostLoss, ...]:
+def _for_tenant(view: ClusterState, assignment: Assignment, failed_at_ms: int) -> Assignment:
+    """Replace a reason from the complete state, because it could name another tenant's VM."""
+    if not assignment.reason:
+        return assignment
+    reason = forecast_vm(view, assignment.vm, failed_at_ms).reason
+    return assignment._replace(reason=reason or "the VMs that fail over earlier leave no room")
+
+
+def host_losses(
+    state: ClusterState, now_ms: int, complete: ClusterState | None = None
+) -> tuple[HostLoss, ...]:
     """Return `host_loss` for each node and witness, sorted by name."""
-    return tuple(host_loss(state, node, now_ms) for node in sorted({*state.nodes, *state.members}))
+    return tuple(
+        host_loss(state, node, now_ms, complete) for node in sorted({*state.nodes, *state.members})
+    )
 
 
 def node_ha(state: ClusterState, node: str) -> NodeHa:

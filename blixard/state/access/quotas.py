@@ -15,16 +15,17 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
-from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRecord
+from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, ExtraAmounts, QuotaRecord
 from blixard.model.pool import ANY_TENANT
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken
-from blixard.model.tenant import DEFAULT, SHARED, stored
+from blixard.model.tenant import DEFAULT, OWNERSHIP_LEVEL, SHARED, stored
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.state.backup import restores
+from blixard.state.backup.live_copies import replaced_record
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_in
@@ -73,6 +74,9 @@ def known_tenants(state: ClusterState) -> set[str]:
         *(deleted.vm.owner for deleted in state.deleted_vms.values()),
         *(volume.owner for volume in state.volumes.values()),
         *(image.owner for image in state.images.values()),
+        *(disk.owner for disk in state.old_disks.values()),
+        *(group.tenant for group in state.security_groups.values()),
+        *(schedule.tenant for schedule in state.schedules.values() if schedule.tenant),
     } - {DEFAULT_QUOTA_TENANT}
 
 
@@ -97,6 +101,12 @@ def backup_limits(state: ClusterState, tenant: str) -> BackupAmounts:
     return BackupAmounts() if quota is None else quota.backup_limits or BackupAmounts()
 
 
+def extra_limits(state: ClusterState, tenant: str) -> ExtraAmounts:
+    """Return a tenant's limits for images, saved memory and devices."""
+    quota = _effective_quota(state, tenant, state.level)
+    return ExtraAmounts() if quota is None else quota.extra_limits or ExtraAmounts()
+
+
 def _effective_quota(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:
     quota = state.quotas.get(tenant)
     if quota is None and level >= c.DEFAULT_QUOTA_LEVEL and tenant not in {DEFAULT, SHARED}:
@@ -118,9 +128,26 @@ def tenant_usage(state: ClusterState, tenant: str, level: int) -> Amounts:
         memory_mib=sum(size.memory_mib for size in sizes),
         disk_mib=volumes
         + _retained_mib(state, tenant)
+        + sum(
+            _cancellation_mib(state, vm) for vm in vms if vm.live_copy and level >= OWNERSHIP_LEVEL
+        )
         + sum(_ceil_mib(vm.disk_bytes) + _replica_mib(state, vm) for vm in vms),
         images=sum(1 for image in state.images.values() if image.tenant == stored_tenant),
     )
+
+
+def _cancellation_mib(state: ClusterState, vm: VmRecord) -> int:
+    """Return by how much a VM's disks grow if its live restore is cancelled."""
+    if not (vm.live_copy and vm.live_copy.replaced and (earlier := replaced_record(vm))):
+        return 0
+    copied = filter(None, map(state.volumes.get, vm.live_copy.volumes))
+    then, now = (
+        _ceil_mib(record.disk_bytes)
+        + _replica_mib(state, record)
+        + sum(v.size_mib for v in volumes)
+        for record, volumes in ((earlier, vm.live_copy.replaced.volumes), (vm, tuple(copied)))
+    )
+    return max(0, then - now)
 
 
 def _retained_mib(state: ClusterState, tenant: str) -> int:
@@ -278,6 +305,10 @@ _ZERO_USAGE = Amounts()
 
 
 def _vm_resources(vm: VmRecord, level: int) -> Taken:
+    # No quota refuses the cancellation of a live restore, so the replaced VM keeps counting.
+    if level >= OWNERSHIP_LEVEL and (earlier := replaced_record(vm)):
+        size, spec = taken(vm), earlier.spec
+        return Taken(max(size.vcpus, spec.vcpus), max(size.memory_mib, spec.memory_mib))
     return taken(vm) if level >= c.TAKEN_LEVEL else Taken(vm.spec.vcpus, vm.spec.memory_mib)
 
 

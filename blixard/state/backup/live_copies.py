@@ -71,6 +71,12 @@ def as_replaced(state: ClusterState, vm: VmRecord, volume_uuids: tuple[str, ...]
     )
 
 
+def replaced_record(vm: VmRecord) -> VmRecord | None:
+    """Return the record that the cancellation of the VM's live restore would bring back."""
+    replaced = vm.live_copy.replaced if vm.live_copy else None
+    return None if replaced is None else msgspec.msgpack.decode(replaced.record, type=VmRecord)
+
+
 def report(state: ClusterState, command: c.Command, body: ReportLiveCopy) -> RuleResult:
     """Record the progress."""
     vm, copy = _require_copy(state, body.uuid, body.id)

@@ -21,14 +21,19 @@ function createToken(request) {
 }
 
 /** The request replaces all limits, whereas the task keeps those that it omits, so zeros are named too. @type {Mapping} */
-function setQuota({ tenant, limits, backup_limits }) {
+function setQuota({ tenant, limits, backup_limits, extra_limits }) {
   const { vms = 0, vcpus = 0, memory_mib, disk_mib, images = 0 } = limits ?? {};
   const shared = { vms, vcpus, memory: size(memory_mib), disk: size(disk_mib), images };
   const backups = backup_limits ? (backup_limits.backups ?? 0) : undefined;
   const backupSize = backup_limits ? size(backup_limits.backup_mib) : undefined;
+  const devices = extra_limits ? (extra_limits.devices ?? 0) : undefined;
+  const imageSize = extra_limits ? size(extra_limits.image_mib) : undefined;
+  const savedMemory = extra_limits ? size(extra_limits.saved_memory_mib) : undefined;
+  const options = { backup_size: backupSize, image_size: imageSize, saved_memory: savedMemory };
+  const flags = { "backup-size": backupSize, "image-size": imageSize, "saved-memory": savedMemory };
   return {
-    task: task("Set the quota of", tenant, "quota", { tenant, ...shared, backups, backup_size: backupSize }),
-    commands: [command("quota set", [tenant], { ...shared, backups, "backup-size": backupSize })],
+    task: task("Set the quota of", tenant, "quota", { tenant, ...shared, backups, devices, ...options }),
+    commands: [command("quota set", [tenant], { ...shared, backups, devices, ...flags })],
   };
 }
 

@@ -148,6 +148,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         "keep": {"last": 1, "daily": 2, "weekly": 3, "monthly": 4},
     }
     limits = {"vms": 1, "vcpus": 1, "memory": "1.5GiB", "disk": 1025, "images": 5, "backups": 6}
+    limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3}
     paused, directory = {"paused": True}, {"plain_directory": True}
     installed = {"name": "installed", "disk": 1, "memory": 64, "nics": [], "graphics": "none"}
     ceph = {

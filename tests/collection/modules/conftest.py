@@ -110,6 +110,7 @@ _MODULES: dict[str, Task] = {
     "policy_info": lambda client, params, _check: _policy.info(client, params),
     "policy": _policy.ensure,
     "quota_info": lambda client, params, _check: _quota.info(client, params),
+    "tenant_info": lambda client, params, _check: _quota.tenant_info(client, params),
     "quota": _quota.ensure,
     "token_info": lambda client, params, _check: _token.info(client, params),
     "support": _exports.save_support_archive,

@@ -64,6 +64,8 @@ def test_tokens_policies_and_quotas_are_listed(task: Task) -> None:
     quota = task("quota", tenant="listed", vms=4)["quota"]
     assert task("quota_info", tenant="listed")["quotas"] == [quota]
     assert quota in task("quota_info")["quotas"]
+    owned = task("tenant_info", tenant="listed", plan_removal=True)
+    assert owned["resources"][-1]["removal"] == ["blixard quota remove listed"]
     assert task("quota", tenant="listed")["quota"] == quota
 
 

@@ -85,7 +85,7 @@ SAFE_DEFAULTS = (
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
-    "accept findings scope "
+    "accept findings scope plan_removal "
     "end_wait release with_backups with_offsite"
 )
 """The names of the options whose default neither grants access nor destroys data."""

@@ -44,6 +44,7 @@ FIELDS = {
     "image.pinned": "pins",
     "image.prefetched": "prefetch",
     "quota.backup_size": "backup_mib",
+    "quota.image_size": "image_mib",
     "backup_schedule.all": "all_vms",
     "backup_schedule.drill.boot_timeout": "drill.timeout_seconds",
     "notification_target.public_headers": "headers",

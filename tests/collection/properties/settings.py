@@ -87,7 +87,13 @@ def _storage_and_networks(state: ClusterState) -> Iterator[tuple[Any, ...]]:
 
 def _access(state: ClusterState, secrets: SecretBox) -> Iterator[tuple[Any, ...]]:
     for name, quota in state.quotas.items():
-        yield f"quota/{name}", quota.limits, quota.backup_limits or {}, {"tenant": name}
+        yield (
+            f"quota/{name}",
+            quota.limits,
+            quota.backup_limits or {},
+            quota.extra_limits or {},
+            {"tenant": name},
+        )
     for name, policy in state.policies.items():
         yield f"policy/{name}", _fields(policy, "text")
     for token in state.tokens.values():

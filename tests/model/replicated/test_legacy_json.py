@@ -27,7 +27,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.UploadVmImageRequest: IMPORTS | {"resumable", "offset_bytes", "offset_sha256"},
     r.ImportVmRequest: {"tenant", "networks", "dry_run", "root_disk"},
     r.AdoptVmRequest: {"tenant", "networks", "dry_run", "live"},
-    g.SetTenantQuotaRequest: {"backup_limits", "expect_revision"},
+    g.SetTenantQuotaRequest: {"backup_limits", "extra_limits", "expect_revision"},
     g.SetPolicyRequest: {"expect_revision"},
     r.InitVmBackupStoreRequest: {"take_over"},
     r.GetVolumeRequest: {"wait_for_move"},
@@ -54,6 +54,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.AdoptDiskRequest: set[str](),
     r.ExportPlaybookRequest: set[str](),
     r.ListUsageRequest: set[str](),
+    g.GetTenantRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
     r.BalanceClusterRequest: {"by_load"},
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}

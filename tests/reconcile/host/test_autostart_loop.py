@@ -19,7 +19,6 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Autostart, DesiredState, VmState
 from blixard.reconcile.host.autostart import BootRecord
 from blixard.reconcile.host.autostart_loop import AutostartLoop
-from blixard.reconcile.vm.worker import AUTOSTART_WAIT_MESSAGE
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.migration.operations import advance_migration, begin_migration
 
@@ -208,7 +207,7 @@ async def test_waiting_vm_reports_the_wait_and_can_be_stopped(boot: HostRebooter
     for _ in range(2):  # after the boot, and after a restart of only the daemon
         await node.start()
         await wait_for_states(node, db=VmState.RUNNING)
-        await node.until(lambda: node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE)
+        await node.until(lambda: "for VM db on" in node.vm("app").report.message)
         assert node.vm("app").state is VmState.STARTING
         await node.stop()
     await node.start()
@@ -230,7 +229,7 @@ async def test_a_change_while_the_loop_decides_is_not_missed(
     async def advance(loop: AutostartLoop, due: BootRecord) -> tuple[BootRecord, float | None]:
         remaining, wait = await real(loop, due)
         if wait is not None and wait > 3000:  # app waits an hour for db
-            await node.until(lambda: node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE)
+            await node.until(lambda: "for VM db on" in node.vm("app").report.message)
             await node.apply("db", update_mask=("autostart_delay_seconds",))
             await wait_for_states(node, db=VmState.RUNNING)
         return remaining, wait
@@ -262,4 +261,4 @@ async def test_autostart_order_holds_if_a_proposal_times_out(
     await node.wait_called("start", starts + 1)
     await wait_for_states(node, db=VmState.RUNNING)
     await node.until(lambda: node.vm("app").settled or bool(node.vm("app").report.message))
-    assert node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE
+    assert "waiting in the autostart order" in node.vm("app").report.message

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.governing import Amounts
+from blixard.model.governing import Amounts, ExtraAmounts
 from blixard.model.replicated import commands as c
 from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, Power, SnapshotState, WaitCondition
@@ -19,6 +19,7 @@ from blixard.state import codec
 from blixard.state.access import quotas
 from blixard.state.apply import apply
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backup_operations import client_of
 
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
 
@@ -251,3 +252,25 @@ async def test_unknown_tenant_gives_a_warning(node: InProcessNode) -> None:
     reply = await node.call("QuotaService/SetTenantQuota", mistyped)
     assert reply.warnings == ("tenant amce is new (existing tenants: acme, acmee, new)",)
     assert (await limit(node, vms=9)).warnings == ()
+
+
+async def test_image_files_and_saved_memory_are_limited(node: InProcessNode) -> None:
+    admin, limits = client_of(node), ExtraAmounts(image_mib=1, saved_memory_mib=100)
+    await admin.set_quota("acme", Amounts(), extra_limits=limits)
+    assert (await limit(node, vms=9)).quota.extra_limits == limits, "an older client keeps them"
+    for name in ("own", "same-file"):
+        await node.upload(b"own" * 512, name=name, **ACME)
+    message, _ = await refused(node.upload(b"new" * 512, name="more", **ACME))
+    assert message == "quota image_mib of tenant acme is 1: 1 used, 1 more requested"
+
+    for name, tenant in (("a", "acme"), ("b", "lab")):
+        await node.apply(
+            name, image="tiny", memory_mib=64, state=DesiredState.STARTED, tenant=tenant
+        )
+        await node.wait(name, WaitCondition.RUNNING)
+        await admin.create_snapshot(name, "first")
+    assert "saved_memory_mib" in (await refused(admin.create_snapshot("a", "second")))[0]
+    assert (await refused(node.apply("b", new_tenant="acme")))[1] == "new_tenant"
+    await admin.set_quota("acme", Amounts(), extra_limits=ExtraAmounts(saved_memory_mib=1))
+    await admin.create_snapshot("a", "second", disk_only=True)
+    assert (await admin.quota("acme")).extra_used == ExtraAmounts(image_mib=1, saved_memory_mib=64)

@@ -51,6 +51,7 @@ _FIELDS: dict[str, dict[str, Any]] = {
     "DrainNode": {"name": "n2"},
     "ReturnVms": {"name": "n3"},
     "GetTenantQuota": {"tenant": "default"},
+    "GetTenant": {"tenant": "default"},
     "GetBackupSchedule": {"name": SCHEDULE},
     "SetBackupSchedule": {"spec": {"name": SCHEDULE, "paused": True}, "update_mask": ["paused"]},
     "GetPool": {"name": POOL},

@@ -58,6 +58,7 @@ GOES = (
     "::test_transfer_includes_volumes_and_an_image_that_no_other_vm_uses"
 )
 EXACTLY = "services/access/test_quotas.py::test_quota_allows_exactly_its_limit"
+EXTRA_LIMITS = "services/access/test_quotas.py::test_image_files_and_saved_memory_are_limited"
 DEFAULT_QUOTA = (
     "services/access/test_quotas.py::test_tenants_without_a_quota_have_the_default_quota"
 )
@@ -207,6 +208,13 @@ PROMISES = {
     "::test_cloning_is_authorized_against_the_source_vm",
     "that cannot see an image": "system/permissions/test_actions.py"
     "::test_hash_gives_no_access_to_an_image_that_a_policy_hides",
+    "`--image-size` limits": EXTRA_LIMITS,
+    "`--saved-memory` limits": EXTRA_LIMITS,
+    "`--devices` limits": "daemon/recovery/test_tenants.py::test_devices_are_limited",
+    "list what a tenant owns": "daemon/recovery/test_tenants.py"
+    "::test_records_have_their_declared_fates",
+    "During a live restore in place": "state/access/test_transfer_guards.py"
+    "::test_the_vm_that_a_live_restore_replaces_keeps_counting",
     "Backups are limited by": BACKUP_QUOTA,
     "with the full size of its disks": BACKUP_QUOTA,
     "Backups of deleted VMs count": "backups/test_quota.py::test_which_backups_count",

@@ -132,7 +132,13 @@ def test_rules_name_fields_that_exist() -> None:
     nested_types = {"VmSpec", "NicSpec", "DiskSpec", "Placing", "ImageRules", "Amounts"}
     nested_types |= {"PoolSpec", "DrillSchedule", "OffsiteCopySpec", "DeviceClassSpec"}
     nested_types |= {"PlacementRules", "PlacementSpec", "Forward", "Protect"}
-    nested_types |= {"BackupScheduleSpec", "NetworkSpec", "Retention", "BackupAmounts"}
+    nested_types |= {
+        "BackupScheduleSpec",
+        "NetworkSpec",
+        "Retention",
+        "BackupAmounts",
+        "ExtraAmounts",
+    }
     assert {cls for cls, _ in RULES} - nested_types <= set(classes)
 
 

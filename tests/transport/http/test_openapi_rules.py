@@ -13,7 +13,7 @@ from blixard.model.device import DeviceClassSpec
 from blixard.model.drill import DrillSchedule
 from blixard.model.errors import BlixardError
 from blixard.model.forward import Forward
-from blixard.model.governing import Amounts, BackupAmounts
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
 from blixard.model.offsite import OffsiteCopySpec
@@ -116,6 +116,7 @@ PARENT_FIELDS = {
     "DeviceClassSpec": ("SetDeviceClassRequest", "spec"),
     "Amounts": ("SetTenantQuotaRequest", "limits"),
     "BackupAmounts": ("SetTenantQuotaRequest", "backup_limits"),
+    "ExtraAmounts": ("SetTenantQuotaRequest", "extra_limits"),
 }
 """The request and field that contain each nested type."""
 UNUSUAL_STRINGS = (
@@ -242,6 +243,7 @@ def string_fields() -> list[tuple[str, str, bool]]:
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, PoolSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, NetworkSpec, Retention),
         BackupAmounts,
+        ExtraAmounts,
         DeviceClassSpec,
         DrillSchedule,
         OffsiteCopySpec,

@@ -49,6 +49,7 @@ action_groups:
     - blixard_security_group
     - blixard_security_group_info
     - blixard_support
+    - blixard_tenant_info
     - blixard_token
     - blixard_token_info
     - blixard_vm
@@ -163,6 +164,8 @@ plugin_routing:
       redirect: blixard.core.blixard_security_group_info
     support:
       redirect: blixard.core.blixard_support
+    tenant_info:
+      redirect: blixard.core.blixard_tenant_info
     token:
       redirect: blixard.core.blixard_token
     token_info:
@@ -292,6 +295,8 @@ plugin_routing:
       redirect: blixard.core.blixard_security_group_info
     support:
       redirect: blixard.core.blixard_support
+    tenant_info:
+      redirect: blixard.core.blixard_tenant_info
     token:
       redirect: blixard.core.blixard_token
     token_info:

@@ -19,6 +19,7 @@ import {
 import { mib, number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
+import { GET_TENANT, TenantDialog } from "./tenant-dialog.js";
 
 /** @typedef {Schema<"TenantQuota">} Quota */
 
@@ -32,6 +33,13 @@ const RESOURCES = [
   { key: "images", label: "Images" },
   { key: "memory_mib", label: "Memory", isSize: true },
   { key: "disk_mib", label: "Disk", isSize: true },
+];
+const NO_EXTRA_LIMITS = { image_mib: 0, saved_memory_mib: 0, devices: 0 };
+/** @type {{key: keyof Schema<"ExtraAmounts">, label: string, isSize?: boolean}[]} */
+const EXTRA_RESOURCES = [
+  { key: "devices", label: "Host devices" },
+  { key: "image_mib", label: "Image files", isSize: true },
+  { key: "saved_memory_mib", label: "Saved RAM", isSize: true },
 ];
 
 /** @param {string} tenant */
@@ -75,6 +83,12 @@ const COLUMNS = [
     cell: (quota) =>
       html`<${Menu} iconOnly label=${`Actions for ${tenantName(quota.tenant)}`} items=${[
         { label: "Set limits", icon: "edit", needs: SET, onSelect: () => openDialog(SetDialog, { quota }) },
+        quota.tenant !== DEFAULT_QUOTA && {
+          label: "Show resources",
+          icon: "search",
+          needs: GET_TENANT,
+          onSelect: () => openDialog(TenantDialog, { tenant: quota.tenant }),
+        },
         quota.own && {
           label: "Remove quota",
           icon: "delete",
@@ -98,9 +112,10 @@ export function Quotas() {
   <//>`;
 }
 
-/** @param {Schema<"Amounts">} limits */
+/** @param {Schema<"Amounts"> & Schema<"ExtraAmounts">} limits */
 function describeLimits(limits) {
-  return RESOURCES.map(({ key, label, isSize }) => {
+  const resources = [...RESOURCES, ...EXTRA_RESOURCES.filter(({ key }) => limits[key])];
+  return resources.map(({ key, label, isSize }) => {
     const limit = limits[key] ? (isSize ? mib : number)(limits[key]) : "no limit";
     return `${label}: ${limit}\n`;
   }).join("");
@@ -110,20 +125,30 @@ function describeLimits(limits) {
 function SetDialog({ quota, quotas = [], onClose }) {
   const [tenant, setTenant] = useState(quota?.tenant ?? "");
   const [limits, setLimits] = useState(quota?.limits ?? NO_LIMITS);
-  const before = (quota ?? quotas.find((other) => other.tenant === tenant))?.limits ?? NO_LIMITS;
+  const [extraChanges, setExtraChanges] = useState({});
+  const known = quota ?? quotas.find((other) => other.tenant === tenant);
+  const before = { ...NO_LIMITS, ...NO_EXTRA_LIMITS, ...known?.limits, ...known?.extra_limits };
+  const extra = { ...NO_EXTRA_LIMITS, ...known?.extra_limits, ...extraChanges };
+  const after = { ...limits, ...extra };
+  // A cluster with older nodes refuses a request that has extra limits.
+  const request = Object.keys(extraChanges).length ? { tenant, limits, extra_limits: extra } : { tenant, limits };
 
-  /** @param {(typeof RESOURCES)[number]} resource */
+  /** @param {(typeof RESOURCES | typeof EXTRA_RESOURCES)[number]} resource */
   const field = ({ key, label, isSize }) => {
     const scale = isSize ? 1024 : 1;
     /** @param {number | null} value */
-    const change = (value) => setLimits((current) => ({ ...current, [key]: Math.ceil((value || 0) * scale) }));
-    return html`<${NumberField} label=${label} name=${`limits.${key}`} unit=${isSize && "GiB"} min=${0} step=${isSize ? "any" : 1}
-      placeholder="No limit" value=${limits[key] / scale || null} onChange=${change} />`;
+    const change = (value) => {
+      const changed = { [key]: Math.ceil((value || 0) * scale) };
+      if (key in extra) setExtraChanges((current) => ({ ...current, ...changed }));
+      else setLimits((current) => ({ ...current, ...changed }));
+    };
+    return html`<${NumberField} label=${label} name=${`${key in extra ? "extra_limits" : "limits"}.${key}`} unit=${isSize && "GiB"} min=${0} step=${isSize ? "any" : 1}
+      placeholder="No limit" value=${after[key] / scale || null} onChange=${change} />`;
   };
   return html`<${ChangeDialog} kind="quota.set" title=${quota ? `Set the quota of ${tenantName(tenant)}` : "Set a quota"}
-    confirm="Save" method=${SET} request=${tenant ? { tenant, limits } : null}
+    confirm="Save" method=${SET} request=${tenant ? request : null}
     base=${quota && { spec: quota.limits, revision: quota.revision }}
-    summary=${html`<${Diff} before=${describeLimits(before)} after=${describeLimits(limits)} />`}
+    summary=${html`<${Diff} before=${describeLimits(before)} after=${describeLimits(after)} />`}
     success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
     ${
       !quota &&
@@ -132,6 +157,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
     }
     <div class="form-row">${RESOURCES.filter((resource) => !resource.isSize).map(field)}</div>
     <div class="form-row">${RESOURCES.filter((resource) => resource.isSize).map(field)}</div>
+    <div class="form-row">${EXTRA_RESOURCES.map(field)}</div>
     <p class="small muted">A tenant that exceeds a new limit keeps its resources, but cannot add more.</p>
   <//>`;
 }

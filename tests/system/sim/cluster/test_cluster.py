@@ -67,6 +67,20 @@ def test_failure_prints_steps_that_replay_it_exactly(tmp_path: Path) -> None:
         ("early_permit", "migrate disturb_hypervisor", "runs twice|is lost|there is no domain"),
         ("no_deadlines", "migrate lose_migrating_host", "a migration waits for a lost host"),
         ("hasty_drain", "drain uncordon=0.2", "a drain left a guest behind"),
+        ("restore_ignores_tenant", "back_up write=3 delete restore_by_name=3", "another's data"),
+        ("backups_stay_behind", "back_up transfer use_foreign_backup=3", "another's backup"),
+        ("foreign_drills", "back_up transfer use_foreign_backup=3", "another's recovery points"),
+        ("visible_schedules", "change_schedule=3 transfer", "another's problems"),
+        (
+            "shared_start_delays",
+            "change_start_order=4 change_ha replicate transfer",
+            "failover time",
+        ),
+        (
+            "shared_start_order",
+            "create_after_foreign_delay=8 cut_power=1 wait=3",
+            "delays another's",
+        ),
     ],
 )
 def test_planted_bug_is_found(bug: str, kinds: str, rule: str) -> None:

@@ -11,3 +11,5 @@ bugfixes:
   - blixard_device_class - a serial number that YAML has read as a number causes a warning.
 minor_changes:
   - blixard_vm - ``backups_from`` gives the backups and old disks of a transferred VM to its new tenant.
+  - blixard_quota - the new limits ``image_size``, ``saved_memory`` and ``devices``.
+  - recover_site role - a task shows which CA the saved keys install.

@@ -442,6 +442,9 @@ MODULES = {
         'images': {'type': 'int'},
         'backups': {'type': 'int'},
         'backup_size': {'type': 'str'},
+        'image_size': {'type': 'str'},
+        'saved_memory': {'type': 'str'},
+        'devices': {'type': 'int'},
     },
     'blixard_quota_info': {'tenant': {'type': 'str'}},
     'blixard_recovery_point_info': {
@@ -511,6 +514,10 @@ MODULES = {
     },
     'blixard_security_group_info': {'name': {'type': 'str'}, 'tenant': {'type': 'str'}},
     'blixard_support': {'dest': {'type': 'path', 'required': True}, 'force': {'type': 'bool', 'default': True}},
+    'blixard_tenant_info': {
+        'tenant': {'type': 'str', 'required': True},
+        'plan_removal': {'type': 'bool', 'default': False},
+    },
     'blixard_token': {
         'name': {'type': 'str'},
         'session': {'type': 'str'},

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Sets and removes the quota of a tenant."""
+"""Sets and removes the quota of a tenant, and lists what the tenant owns."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ FIELDS = {"vms": "vms", "vcpus": "vcpus", "memory": "memory_mib", "disk": "disk_
 """Option of the module -> field of Amounts."""
 BACKUP_FIELDS = {"backups": "backups", "backup_size": "backup_mib"}
 """Option of the module -> field of BackupAmounts."""
+EXTRA_FIELDS = {"image_size": "image_mib", "saved_memory": "saved_memory_mib", "devices": "devices"}
+"""Option of the module -> field of ExtraAmounts."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -32,11 +34,16 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     wanted = {"limits": dict(quota["limits"], **given)}
     if given_backups:
         wanted["backup_limits"] = dict(quota["backup_limits"], **given_backups)
+    given_extra = _given_limits(params, EXTRA_FIELDS)
+    if given_extra:
+        if "extra_limits" not in quota:
+            raise ApiError("unsupported", "image_size, saved_memory and devices require Blixard 0.18.0 or later")
+        wanted["extra_limits"] = dict(quota["extra_limits"], **given_extra)
     before = _diff_fields(quota) if quota["own"] else None
     if params["state"] == "absent":
         after, wanted = None, {}
     else:
-        after = _diff_fields(dict(quota, **wanted)) if given or given_backups else before
+        after = _diff_fields(dict(quota, **wanted)) if given or given_backups or given_extra else before
     result = change_result(f"quota of {params['tenant']}", before, after, check_mode)
     if not result["changed"] or check_mode:
         return dict(result, quota=dict(quota, own=after is not None, **wanted))
@@ -56,8 +63,16 @@ def info(client: Client, params: dict) -> dict:
     return {"changed": False, "quotas": quotas, "msg": format_count(len(quotas), "quota")}
 
 
+def tenant_info(client: Client, params: dict) -> dict:
+    """Return everything that a tenant owns."""
+    reply = client.call("QuotaService/GetTenant", {"tenant": params["tenant"], "plan_removal": params["plan_removal"]})
+    summary = format_count(len(reply["resources"]), "resource")
+    return dict(reply, changed=False, complete=not reply["warnings"], msg=summary)
+
+
 def _diff_fields(quota: dict) -> dict:
-    return dict(quota["limits"], **{field: limit for field, limit in quota.get("backup_limits", {}).items() if limit})
+    optional = {**quota.get("backup_limits", {}), **quota.get("extra_limits", {})}
+    return dict(quota["limits"], **{field: limit for field, limit in optional.items() if limit})
 
 
 def _given_limits(params: dict, fields: dict) -> dict:

@@ -51,6 +51,18 @@ options:
     description: >-
       Total size of the disks in the backups of each store, in MiB or with a unit, such as V(10TiB).
     type: str
+  image_size:
+    description: Total size of the tenant's image files, in MiB or with a unit, such as V(50GiB).
+    type: str
+    version_added: "0.18.0"
+  saved_memory:
+    description: Total guest memory in snapshots, in MiB or with a unit, such as V(64GiB).
+    type: str
+    version_added: "0.18.0"
+  devices:
+    description: Number of host devices, including those of stopped VMs.
+    type: int
+    version_added: "0.18.0"
 attributes:
   check_mode:
     support: full
@@ -100,6 +112,15 @@ quota:
     used:
       description: The tenant's usage, with the same keys as the limits.
       type: dict
+    extra_limits:
+      description: The limits for image files, saved memory and host devices.
+      type: dict
+      sample: {image_mib: 51200, saved_memory_mib: 0, devices: 2}
+      version_added: "0.18.0"
+    extra_used:
+      description: The tenant's usage, with the same keys as RV(quota.extra_limits).
+      type: dict
+      version_added: "0.18.0"
     backup_limits:
       description: The limits for each backup store.
       type: dict

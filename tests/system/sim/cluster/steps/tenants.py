@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from blixard.model.vm import VmSpec
+from blixard.model.ha import HaMode
+from blixard.model.vm import Power, VmSpec
+from tests.system.lab.sequences.model import SHARED_POOL
 from tests.system.sim.cluster.actor import Actor, require, step
 from tests.system.sim.cluster.steps.backups import DRILL_SECONDS, stored_backups
 from tests.system.sim.cluster.steps.vms import has_room
@@ -59,3 +61,22 @@ def change_start_order(actor: Actor) -> None:
     vm, is_first = actor.vm(), actor.chance(0.5)
     fields = {"autostart_order": int(not is_first), "autostart_delay_seconds": 10 * is_first}
     actor.tenant(vm.owner).update_vm(VmSpec(name=vm.name, **fields), update_mask=list(fields))
+
+
+@step(0.5, "CreateVm")
+def create_after_foreign_delay(actor: Actor) -> None:
+    """Put a VM on the host of another tenant's VM that has a lower order and a start delay."""
+    require(has_room(actor))
+    first = actor.vm(lambda vm: vm.is_armed)
+    actor.tenant(first.owner).update_vm(VmSpec(name=first.name, autostart_delay_seconds=10))
+    spec = VmSpec(
+        name=actor.new_name("v"),
+        image="tiny:1",
+        memory_mib=64,
+        pool=SHARED_POOL,
+        ha=HaMode.RESTART,
+        autostart_order=2,
+        disk_mib=1,
+    )
+    client = actor.tenant(actor.pick({*TENANTS} - {first.owner}))
+    client.create_vm(spec, power=Power.RUNNING, on_node=first.node)

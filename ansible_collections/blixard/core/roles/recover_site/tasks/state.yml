@@ -16,7 +16,12 @@
           '--property=ExecStopPost=systemctl start blixardd.service',
           'blixardd', '--restore', blixard_recover_directory ~ '/state', '--keys', blixard_recover_directory, '--yes']
          + blixard_recover_mode_option }}
+  register: blixard_recover_restored
   changed_when: true
+
+- name: Warn that the saved keys reinstall their CA, even if it was replaced
+  ansible.builtin.debug:
+    msg: "{{ blixard_recover_restored.stderr_lines | default([]) | select('search', 'installs the CA') | join(' ') }}"
 
 - name: Wait until the restored cluster responds
   ansible.builtin.command:

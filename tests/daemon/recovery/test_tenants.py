@@ -1,0 +1,120 @@
+"""Each kind of record has its declared fate in a transfer, a reuse of a name and a removal."""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+from blixard.services.access.tenant_resources import LISTS
+from blixard.state import codec
+from blixard.state.access.ownership import BACKUPS, FATES, UNOWNED, AtRemoval, AtReuse, AtTransfer
+from blixard.state.cluster import ClusterState
+from tests.support.clusters.operated import OperatedCluster
+
+TEAM = "--tenant crimson"
+HOLD = 'forbid (principal, action, resource) when { resource.tenant == "crimson" };'
+
+
+def declared(*fates: object) -> set[str]:
+    return {table for table, row in FATES.items() if set(row) & set(fates)}
+
+
+async def tables_naming(cluster: OperatedCluster, word: str) -> set[str]:
+    """Search the encoded state, which does not depend on the code that lists a tenant's records."""
+    tables = msgspec.msgpack.decode(codec.encode(cluster.state))
+    tables[BACKUPS] = await cluster.client.vm_backups()
+    return {name for name, table in tables.items() if word in str(table)} - {"results"}
+
+
+async def add_team(cluster: OperatedCluster) -> None:
+    """Give the tenant a record in each table."""
+    await cluster.add_hosts("node2")
+    await cluster.client.set_policy("hold", HOLD)
+    await cluster.client.upload_image(cluster.root / "tiny.img", "own", "1", tenant="crimson")
+    for name in ("mine", "ours"):
+        (cluster.root / name).mkdir()
+    small = f"--memory 64MiB --disk 2MiB {TEAM}"
+    for line in (
+        "cluster retention --keep 1d",
+        "quota set crimson --vms 9",
+        f"token create --name ci --role operator {TEAM}",
+        f"pool create mine --path {cluster.root}/mine --plain-directory {TEAM}",
+        f"pool create ours --path {cluster.root}/ours --plain-directory "
+        "--quota crimson=9 --quota lab=7",
+        f"network create back --subnet 10.20.0.0/24 {TEAM}",
+        f"security-group create open {TEAM}",
+        f"device-class create dongle --bus usb --id 0529:0001 {TEAM} --tenant lab",
+        f"vm create gone --image tiny:1 --node node1 {small}",
+        "vm delete gone --force",
+        f"vm create shop --image own:1 --node node2 --volume data,size=1MiB {small}",
+        f"vm backup schedule set nightly --vm shop --every 1d --keep-last 1 --pause {TEAM}",
+    ):
+        await cluster.run(line)
+    await cluster.replicate("shop")
+    await cluster.lose("node2")
+    await cluster.run("vm recover shop --host-is-off")
+    await cluster.bring_back("node2")
+    await cluster.until(lambda: not any(disk.awaited for disk in cluster.state.old_disks.values()))
+    await cluster.run("vm backup create shop")
+    await cluster.run("vm backup drill shop")
+    await cluster.until(lambda: len(cluster.state.vms) == 1)
+
+
+async def remove(cluster: OperatedCluster, tenant: str) -> None:
+    plan = await cluster.run(f"tenant plan-removal {tenant}")
+    for line in re.findall(r"^blixard (.*)", plan, re.MULTILINE):
+        await cluster.run(line)
+
+
+def test_each_field_of_the_state_declares_its_fates() -> None:
+    assert sorted([*FATES, *UNOWNED]) == sorted([*ClusterState.__struct_fields__, BACKUPS])
+    assert set(LISTS) == declared(AtRemoval.PLANNED)
+
+
+async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> None:
+    await add_team(cluster)
+    assert declared(AtRemoval.PLANNED) <= await tables_naming(cluster, "crimson") <= set(FATES)
+    assert re.search(r"backups +shop +1 in nas", await cluster.run("tenant show crimson"))
+
+    warnings = await cluster.run("vm update shop --tenant indigo")
+    assert "the backups of VM shop stay" in warnings and "of VM shop stays with" in warnings
+    assert await tables_naming(cluster, "indigo") == declared(AtTransfer.FOLLOWS)
+    plan = await cluster.run("tenant plan-removal crimson")
+    assert re.findall(r"STAYS: (\w+)", plan) == ["old", "backups", "policy"]
+    await cluster.run("vm update shop --backups-from crimson")
+    moved = declared(AtTransfer.FOLLOWS, AtTransfer.ON_REQUEST)
+    assert await tables_naming(cluster, "indigo") == moved
+
+    await cluster.run("vm rename shop store")
+    await cluster.run("vm create shop --image tiny:1 --memory 64MiB --tenant lab")
+    assert await tables_naming(cluster, cluster.vm("shop").uuid) == {"vms"}
+    assert declared(AtReuse.SAME_TENANT) == {"schedules", BACKUPS}
+    assert not cluster.state.schedules["nightly"].covers(cluster.vm("shop"))
+    assert len((await cluster.client.list_recovery_points("shop")).points) == 1
+
+    await cluster.run("vm update store --deletion-protection")
+    await cluster.run("volume update data --deletion-protection")
+    await cluster.run("policy delete hold")
+    ended = {"tokens", "backup_operations"}  # Revoked tokens and finished operations expire.
+    for tenant in ("crimson", "indigo"):
+        await remove(cluster, tenant)
+        await cluster.until(lambda: not cluster.state.deleted_vms)
+        assert "nothing was found" in await cluster.run(f"tenant show {tenant}")
+        assert await tables_naming(cluster, tenant) <= declared(AtRemoval.HISTORY) | ended
+    assert cluster.state.pools["ours"].spec.quotas_mib == {"lab": 7}
+    assert cluster.state.device_classes["dongle"].spec.tenants == ("lab",)
+    assert [vm.name for vm in cluster.state.vms.values()] == ["shop"]
+
+
+async def test_devices_are_limited(cluster: OperatedCluster) -> None:
+    cluster["node1"].settings["vm.fake_devices"] = ["usb:0529:0001:A1", "usb:0529:0001:A2"]
+    await cluster["node1"].restart()
+    await cluster.until(lambda: cluster.state.devices)
+    await cluster.run("device-class create dongle --bus usb --id 0529:0001")
+    await cluster.run("quota set default --devices 1")
+    await cluster.add_vm("web", "--device dongle")
+    await cluster.add_vm("db")
+    for line in ("vm update db", "vm create app --image tiny --memory 64MiB --no-start"):
+        assert "quota devices of" in await cluster.run(f"{line} --device dongle", code=None)
+    assert "1 of 1" in await cluster.run("quota get default")
