@@ -12,13 +12,12 @@ from typing import NamedTuple
 from blixard.model.governing import TenantResource
 from blixard.model.replicated.records import TokenRecord, VmRecord
 from blixard.model.syntax.sizes import format_bytes, format_mib
-from blixard.model.vm_backup import VmBackup
+from blixard.model.vm_backup import IDS_MAX, VmBackup
 from blixard.services.access.delegation import is_visible
 from blixard.state.access.ownership import BACKUPS
 from blixard.state.cluster import ClusterState
 from blixard.state.vm import retention
 
-_IDS_PER_COMMAND = 100
 _Resources = Iterator[TenantResource]
 
 
@@ -134,7 +133,7 @@ def _backups(held: Holdings) -> _Resources:
         if cluster_id != held.state.cluster_id:
             yield _resource("backups", name, f"{detail}, from cluster {cluster_id}")
             continue
-        batches = (ids[at : at + _IDS_PER_COMMAND] for at in range(0, len(ids), _IDS_PER_COMMAND))
+        batches = (ids[at : at + IDS_MAX] for at in range(0, len(ids), IDS_MAX))
         place = ("--store", store, "--node", held.node)
         commands = (f"vm backup delete {shlex.join((name, *batch, *place))}" for batch in batches)
         yield _copy_of(held, uuid, _resource("backups", name, detail, *commands))

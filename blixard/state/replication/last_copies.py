@@ -91,7 +91,8 @@ def is_needed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
     # A restored state may not show yet which disks are lost.
     if node_activities.blocker(state, old_disk.node, NodeAction.CLEAN_UP):
         return True
-    if (vm := state.vms.get(old_disk.vm)) is None:
+    # The view of a former tenant lacks the VM's volumes, and must not reveal the VM's health.
+    if (vm := state.vms.get(old_disk.vm)) is None or state.vm(vm.name) is None:
         return False
     is_at_risk = bool(disks_at_risk_reason(state, vm))
     return needs_other_copies(vm) or (is_at_risk and is_fallback(state, old_disk))

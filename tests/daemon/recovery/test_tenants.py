@@ -10,6 +10,8 @@ from blixard.services.access.tenant_resources import LISTS
 from blixard.state import codec
 from blixard.state.access.ownership import BACKUPS, FATES, UNOWNED, AtRemoval, AtReuse, AtTransfer
 from blixard.state.cluster import ClusterState
+from blixard.state.replication.last_copies import is_needed
+from blixard.state.scope import Scope
 from tests.support.clusters.operated import OperatedCluster
 
 TEAM = "--tenant crimson"
@@ -80,6 +82,8 @@ async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> No
     warnings = await cluster.run("vm update shop --tenant indigo")
     assert "the backups of VM shop stay" in warnings and "of VM shop stays with" in warnings
     assert await tables_naming(cluster, "indigo") == declared(AtTransfer.FOLLOWS)
+    view = Scope(["crimson"]).view(cluster.state)
+    assert [is_needed(view, disk) for disk in view.old_disks.values()] == [False]
     plan = await cluster.run("tenant plan-removal crimson")
     assert re.findall(r"STAYS: (\w+)", plan) == ["old", "backups", "policy"]
     await cluster.run("vm update shop --backups-from crimson")

@@ -201,9 +201,9 @@ def test_drain_names_uncovered_vms_and_warns_about_the_quorum() -> None:
 
 def test_a_tenants_plan_allows_for_the_vms_of_other_tenants() -> None:
     cluster = HaCluster()
+    cluster.add_vm("filler", node="n2", replicas="", memory_mib=2500, ha=HaMode.NONE)
     cluster.add_vm("secret", tenant="red", memory_mib=1024)
     cluster.add_vm("shop", tenant="blue", memory_mib=1024, autostart_order=2)
-    cluster.add_vm("filler", node="n2", replicas="", memory_mib=2500, ha=HaMode.NONE)
     loss = host_loss(Scope(["blue"]).view(cluster.state), "n1", cluster.now_ms, cluster.state)
     assert [(vm.name, vm.target) for vm in loss.vms] == [("shop", "")]
     assert "fail over earlier" in loss.vms[0].message and "secret" not in str(loss)
