@@ -40,6 +40,7 @@ from blixard.services.problems.support_archive import Route, SupportArchiveServi
 from blixard.services.replication import rpcs as replication
 from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
+from blixard.services.tenants import rpcs as tenants
 from blixard.services.usage import rpcs as usage
 from blixard.services.usage.service import UsageService
 from blixard.services.validation.version_gate import check_levels
@@ -67,6 +68,7 @@ def index(rpcs: Iterable[Rpc[Any]]) -> Mapping[type, Rpc[Any]]:
 
 _SUBJECTS = (
     access,
+    tenants,
     audit,
     backup,
     cluster,

@@ -16,8 +16,8 @@ from blixard.model.requests import CreateTokenRequest
 from blixard.model.requests.policies import SetTenantQuotaRequest
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.schema.methods import BY_KEY, Effect, Kind
-from blixard.services.access.tenants import leftover_warning
 from blixard.services.base.context import CallContext
+from blixard.services.tenants.service import leftover_warning
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 

@@ -14,7 +14,7 @@ from blixard.model.governing import TenantResource
 from blixard.model.image import CatalogEntry
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 from blixard.state import codec
-from blixard.state.backup.transfers import with_owner
+from blixard.state.vm.backup_transfers import with_owner
 from tests.backups.test_disk_restore import restore_disk
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backup_operations import client_of

@@ -69,6 +69,7 @@ TABLES = {
     "tokens": Table("tokens", None, "blixard.services.access.delegation"),
     "runs": Table("schedules", None, "blixard.services.backup.schedules"),
     "drills": Table("drills", None, "blixard.services.backup.access"),
+    "backup_transfers": Table("", None, "blixard.services.backup.access"),
     "devices": Table("devices", None, "blixard.services.views.devices"),
     "device_classes": Table("devices", None, "blixard.services.views.devices"),
     "maintenance_lock": Table(""),  # clients poll the list of problems

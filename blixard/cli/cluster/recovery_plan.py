@@ -14,9 +14,9 @@ from blixard.config.settings import Settings
 from blixard.model.base import Value
 from blixard.model.errors import invalid
 from blixard.scheduler.backup.site_forecast import VmForecast, forecast
-from blixard.state.backup.transfers import with_owner
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.state_backup import unpack
+from blixard.state.vm.backup_transfers import with_owner
 
 SEARCH_SECONDS = 3600.0
 

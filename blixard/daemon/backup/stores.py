@@ -15,8 +15,8 @@ from blixard.model.data_version import DataVersion
 from blixard.model.volume import MIB
 from blixard.observability.metrics import Metrics
 from blixard.scheduler.backup.offsite import offsite_status
-from blixard.state.backup.transfers import with_owner
 from blixard.state.cluster import ClusterState
+from blixard.state.vm.backup_transfers import with_owner
 
 
 def make_backup_stores(

@@ -14,12 +14,11 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.disks import ResolvedMedia
-from blixard.state.backup import transfers as backup_transfers
 from blixard.state.backup.coverage import recent_backups
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.indexes.volumes import held_volumes
-from blixard.state.vm import tenant_transfer
+from blixard.state.vm import backup_transfers, tenant_transfer
 
 
 class TenantTransfer(NamedTuple):

@@ -23,7 +23,6 @@ from blixard.model.requests import policies as r
 from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
-from blixard.services.access.tenants import check_tenant_is_visible
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.revisions import content_revision, quota_revision
 from blixard.state.access import extra_quotas, quotas
@@ -144,6 +143,12 @@ class QuotaService:
         return r.TenantQuotaReply(
             changed=True, quota=_quota_view(ctx.node_ctx.state, request.tenant)
         )
+
+
+def check_tenant_is_visible(ctx: CallContext, tenant: str) -> None:
+    """Raise NOT_FOUND if the caller is limited to other tenants."""
+    if (own := ctx.call.principal.tenants) and tenant not in own:
+        raise BlixardError(Code.NOT_FOUND, f"there is no tenant {tenant}", field="tenant")
 
 
 async def _policy_warnings(ctx: CallContext, text: str) -> tuple[str, ...]:

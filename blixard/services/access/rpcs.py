@@ -13,7 +13,6 @@ from blixard.model.syntax.validate import TOKEN_ID, VM_NAME, line
 from blixard.security.policy import DELEGABLE, has_permission
 from blixard.services.access import allowed, sign_in_links
 from blixard.services.access.policies_quotas import PolicyService, QuotaService
-from blixard.services.access.tenants import get_tenant
 from blixard.services.access.tokens import TokenService
 from blixard.services.base.rpc import Rpc
 from blixard.services.validation import policies as policy_checks
@@ -116,7 +115,6 @@ RPCS = (
             "extra_limits": policy_checks.EXTRA_LIMITS,
         },
     ),
-    Rpc(g.GetTenantRequest, get_tenant, {"tenant": required("the name of a tenant", ANY_TENANT)}),
     Rpc(g.GetTenantQuotaRequest, _quotas.get_tenant_quota, _QUOTA),
     Rpc(g.ListTenantQuotasRequest, _quotas.list_tenant_quotas),
     Rpc(g.RemoveTenantQuotaRequest, _quotas.remove_tenant_quota, _QUOTA),

@@ -86,6 +86,6 @@ UNOWNED = (
     "cluster_id", "level", "clock_ms", "age_ms", "result_window_ms", "result_order", "evicted_ms",
     "forgotten_age_ms", "image_rules", "placement_rules", "balancing", "offsite_copies",
     "ha_disarmed", "last_network_number", "vm_retention_seconds", "maintenance_lock",
-    "restore_pause", "restore_unacknowledged_by", "incarnation",
+    "restore_pause", "restore_unacknowledged_by", "incarnation", "history_gaps", "backup_position",
 )  # fmt: skip
 """The fields that hold no record of a tenant."""

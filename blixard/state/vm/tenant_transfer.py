@@ -16,9 +16,9 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import OWNERSHIP_LEVEL, SHARED, stored
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, CLONE_SOURCES, Action, Activity
-from blixard.state.backup import transfers as backup_transfers
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.vm import backup_transfers
 
 
 def transferred_images(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:

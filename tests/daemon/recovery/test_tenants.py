@@ -6,7 +6,7 @@ import re
 
 import msgspec
 
-from blixard.services.access.tenant_resources import LISTS
+from blixard.services.tenants.resources import LISTS
 from blixard.state import codec
 from blixard.state.access.ownership import BACKUPS, FATES, UNOWNED, AtRemoval, AtReuse, AtTransfer
 from blixard.state.cluster import ClusterState

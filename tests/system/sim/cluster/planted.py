@@ -13,10 +13,11 @@ from blixard.reconcile.drain import deadline_loop, plan, steps
 from blixard.reconcile.migration.source import MigrationSource
 from blixard.scheduler.ha import start_delays
 from blixard.services.backup import selection
-from blixard.state.backup import drills, transfers
+from blixard.state.backup import drills
 from blixard.state.cluster import ClusterState
 from blixard.state.migration import drain
 from blixard.state.scope import Scope
+from blixard.state.vm import backup_transfers
 from tests.system.sim.cluster.world import TENANTS
 
 
@@ -56,7 +57,7 @@ def restore_ignores_tenant() -> None:
 
 def backups_stay_behind() -> None:
     """The former tenant keeps its access to backups that were transferred."""
-    patch.object(transfers, "transfer", lambda state, *_: state).start()
+    patch.object(backup_transfers, "transfer", lambda state, *_: state).start()
 
 
 def foreign_drills() -> None:

@@ -129,7 +129,11 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("a new pool has no quotas", "quotas"),
     },
     "POOL_INFO": _filters("name"),
-    "QUOTA": _warn("this limit is not set", "vms", "vcpus", "memory", "disk", "images", "backups", "backup_size"),
+    "QUOTA": _warn(
+        "this limit is not set",
+        *("vms", "vcpus", "memory", "disk", "images", "backups", "backup_size"),
+        *("image_size", "saved_memory", "devices"),
+    ),
     "QUOTA_INFO": _filters("tenant"),
     "SECURITY_GROUP": {
         **_TENANT,

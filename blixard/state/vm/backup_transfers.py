@@ -10,7 +10,6 @@ from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.records import VmRecord
 from blixard.model.tenant import stored
 from blixard.model.vm_backup import VmBackup
-from blixard.state.backup.operations import oldest_first
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -46,7 +45,7 @@ def transfer(state: ClusterState, uuid: str, step: BackupTransfer) -> ClusterSta
 
     :raises Refused: FAILED_PRECONDITION while the former tenant takes, restores or drills a backup.
     """
-    for operation in oldest_first(state):
+    for operation in sorted(state.backup_operations.values(), key=lambda each: each.id):
         if (operation.vm, operation.tenant) == (uuid, step.source) and not operation.ended:
             raise Refused(
                 Code.FAILED_PRECONDITION,

@@ -14,23 +14,18 @@ from blixard.model.requests.policies import GetTenantReply, GetTenantRequest
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.model.vm_backup import VmBackup
 from blixard.schema.methods import BY_KEY
-from blixard.services.access.tenant_resources import LISTS, Holdings, valid_tokens
+from blixard.services.access.policies_quotas import check_tenant_is_visible
 from blixard.services.backup.access import VmBackupKey, authorization_key
 from blixard.services.base.context import CallContext
 from blixard.services.base.resources import current_vm, resource_of
 from blixard.services.replication.recovery_points import search_backups
+from blixard.services.tenants.resources import LISTS, Holdings, valid_tokens
 from blixard.state.access.ownership import BACKUPS, FATES, AtRemoval
 
 SEARCH_SECONDS = 20.0
 WARNING_SECONDS = 2.0
 """A slow store must not hold up the creation of a token."""
 _DATA_TABLES = ("schedules", "deleted_vms", "old_disks", "volumes", BACKUPS)
-
-
-def check_tenant_is_visible(ctx: CallContext, tenant: str) -> None:
-    """Raise NOT_FOUND if the caller is limited to other tenants."""
-    if (own := ctx.call.principal.tenants) and tenant not in own:
-        raise BlixardError(Code.NOT_FOUND, f"there is no tenant {tenant}", field="tenant")
 
 
 async def get_tenant(ctx: CallContext, request: GetTenantRequest) -> GetTenantReply:

@@ -1,0 +1,1 @@
+"""Lists what a tenant owns, and plans its removal. Start with `service`."""
