@@ -56,9 +56,6 @@ _FIRST_FREE_FD = 10
 # qemu-nbd can inherit a socket only through socket activation. The socket must be descriptor 3, and
 # LISTEN_PID must contain the pid of qemu-nbd.
 _SOCKET_ACTIVATION_SCRIPT = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
-# qemu-nbd allocates a buffer for each request. By default, glibc returns each such buffer to the
-# kernel, and the page faults then cost more than the copying of the data.
-_MALLOC_SETTINGS = f"MALLOC_MMAP_THRESHOLD_={8 << 20} MALLOC_TRIM_THRESHOLD_={16 << 20}"
 
 
 @asynccontextmanager
@@ -291,7 +288,7 @@ def _start(
     sandbox: Sandbox,
     limits: Limits,
 ) -> asyncio.Task[RunResult]:
-    arguments = ("-c", f"{_MALLOC_SETTINGS} {_SOCKET_ACTIVATION_SCRIPT}", program, *extra_arguments)
+    arguments = ("-c", _SOCKET_ACTIVATION_SCRIPT, program, *extra_arguments)
     run = sandbox.run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     server = asyncio.get_running_loop().create_task(run)
