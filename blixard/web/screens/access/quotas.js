@@ -115,10 +115,12 @@ export function Quotas() {
 /** @param {Schema<"Amounts"> & Schema<"ExtraAmounts">} limits */
 function describeLimits(limits) {
   const resources = [...RESOURCES, ...EXTRA_RESOURCES.filter(({ key }) => limits[key])];
-  return resources.map(({ key, label, isSize }) => {
-    const limit = limits[key] ? (isSize ? mib : number)(limits[key]) : "no limit";
-    return `${label}: ${limit}\n`;
-  }).join("");
+  return resources
+    .map(({ key, label, isSize }) => {
+      const limit = limits[key] ? (isSize ? mib : number)(limits[key]) : "no limit";
+      return `${label}: ${limit}\n`;
+    })
+    .join("");
 }
 
 /** @param {{quota?: Quota, quotas?: Quota[], onClose: () => void}} props Without `quota`, the user names the tenant. */

@@ -67,7 +67,11 @@ def test_failure_prints_steps_that_replay_it_exactly(tmp_path: Path) -> None:
         ("early_permit", "migrate disturb_hypervisor", "runs twice|is lost|there is no domain"),
         ("no_deadlines", "migrate lose_migrating_host", "a migration waits for a lost host"),
         ("hasty_drain", "drain uncordon=0.2", "a drain left a guest behind"),
-        ("restore_ignores_tenant", "back_up write=3 delete restore_by_name=3", "another's data"),
+        (
+            "restore_ignores_tenant",
+            "back_up write=3 delete restore_by_name=3",
+            "a tenant (reads|uses)",
+        ),
         ("backups_stay_behind", "back_up transfer use_foreign_backup=3", "another's backup"),
         ("foreign_drills", "back_up transfer use_foreign_backup=3", "another's recovery points"),
         ("visible_schedules", "change_schedule=3 transfer", "another's problems"),

@@ -35,13 +35,18 @@ def reuse_name(actor: Actor) -> None:
     actor.tenant(vm.owner).rename_vm(vm.name, actor.pick(backed_up or free))
 
 
-@step(0.7, "RestoreVm")
+@step(1, "RestoreVm", "RestoreVmDisk", essential=True)
 def restore_by_name(actor: Actor) -> None:
     """A tenant, or an administrator on its behalf, asks for a name that any tenant may have had."""
     name, tenant = actor.pick(backup.name for backup in stored_backups(actor)), actor.pick(TENANTS)
-    require(has_room(actor))
     client = actor.admin if actor.chance(0.5) else actor.tenant(tenant)
-    client.restore_vm(name, new_name=actor.new_name("v"), tenant=tenant)
+    if has_room(actor):
+        client.restore_vm(name, new_name=actor.new_name("v"), tenant=tenant)
+        return
+    transfers = actor.state.backup_transfers
+    chosen = client.restore_vm_disk(name, actor.new_name("d"), tenant=tenant, dry_run=True).backup
+    if actor.state.backup_transfers == transfers:
+        actor.world.ownership.check_backup(tenant, chosen)
 
 
 @step(0.7, "DrillVmBackup", "DeleteVmBackups")
