@@ -103,6 +103,7 @@ def _start_loop(node: InProcessNode, enforcer: NftablesEnforcer) -> SecurityGrou
             "descriptions",
             "permits",
             "replicas",
+            "gate",
         )
     )
     ports = ReconcilePorts(

@@ -191,6 +191,15 @@ _VOLUME = _group(
     """,
     *_commands("vm.volume", "create list show resize move update delete"),
 )
+_TRASH = _group(
+    "trash",
+    """Manage data that a node has set aside or refuses to delete.
+
+    A cleanup moves data without a record to the trash, where the data expires. For deleted VMs,
+    see 'blixard vm undelete'.
+    """,
+    *_commands("cluster.trash", "list add restore purge"),
+)
 _NETWORK = _group(
     "network",
     """Manage the networks that VMs can connect to.
@@ -394,6 +403,7 @@ ROOT = Group(
             _IMAGE,
             _POOL,
             _VOLUME,
+            _TRASH,
             _NETWORK,
             _SECURITY_GROUP,
             _DEVICE,

@@ -38,6 +38,7 @@ from blixard.client.calls.schedules import ScheduleCalls
 from blixard.client.calls.security_groups import SecurityGroupCalls
 from blixard.client.calls.sessions import SessionCalls
 from blixard.client.calls.snapshots import SnapshotCalls
+from blixard.client.calls.trash import TrashCalls
 from blixard.client.calls.usage import UsageCalls
 from blixard.client.calls.vm_backups import VmBackupCalls
 from blixard.client.calls.vm_copies import VmCopyCalls
@@ -61,6 +62,7 @@ class AsyncClient(
     MaintenanceCalls,
     RestorePauseCalls,
     LostDiskCalls,
+    TrashCalls,
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,

@@ -44,6 +44,7 @@ from blixard.daemon.telemetry.gauges import (
     update_token_gauges,
 )
 from blixard.daemon.telemetry.usage import update_usage_metrics
+from blixard.daemon.vm.deletion_gate import make_gate, start_upkeep
 from blixard.daemon.vm.live_sources import open_source
 from blixard.daemon.vm.loops import VmLoops
 from blixard.guard.processes import guest_uuids
@@ -58,6 +59,7 @@ from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.reconcile.cluster.state_check_loop import StateCheckLoop
+from blixard.reconcile.deletion.upkeep import list_entries
 from blixard.reconcile.fencing import NoFencing
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
@@ -153,7 +155,9 @@ class NodeRuntime:
             return node.state
 
         images = make_store(settings, lambda: node.state.level)
+        gate = make_gate(node, self._guest_ports)
         replica_ports = ImageReplicaPorts(
+            gate=gate,
             node=name,
             images=images,
             transfers=peers.image_transfers,
@@ -184,6 +188,7 @@ class NodeRuntime:
             ca_sha256=ca_sha256,
             audit=node.audit,
             files=Layout(node.data_dir),
+            gate=gate,
             images=images,
             backups=backups,
             usage=UsageRecorder(usage_ports, on_failure=on_failure),
@@ -322,6 +327,10 @@ class NodeRuntime:
         self._cleanup.push_async_callback(self.node_ctx.usage.close)
         self.node_ctx.usage.start()
         await self.node_ctx.images.open()
+        await self.node_ctx.gate.trash.open()
+        self._cleanup.push_async_callback(
+            cancel_tasks, [start_upkeep(self.node, self.node_ctx.gate)]
+        )
         await self.pipeline.import_tracker.sweep()
 
     def start_cluster_loops(self) -> None:
@@ -375,6 +384,7 @@ class NodeRuntime:
             backend,
             self.peers,
             images=node_ctx.images,
+            gate=node_ctx.gate,
             image_replicas=node_ctx.image_ports.image_replicas,
             secrets=node_ctx.secrets,
             fencing=self.lease_loop or NoFencing(),
@@ -448,6 +458,7 @@ class NodeRuntime:
         metrics.state_checked_index.set(max((d.index for d in node.machine.digests), default=0))
         update_backup_store_gauges(metrics, node_ctx.backups)
         self._host_monitor.update_gauges()
+        metrics.trash.update(list_entries(node_ctx.gate))
         update_token_gauges(metrics, node.state, node_ctx.now_ms())
         update_notification_gauges(metrics.notifications, node.state.notifications)
         update_offsite_gauges(metrics, node.state, node_ctx.now_ms())

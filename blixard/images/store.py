@@ -423,7 +423,7 @@ def _stored_source_format(path: Path, declared_format: str) -> containers.Source
 
 
 def _remove(layout: Layout, path: Path) -> None:
-    path.unlink()
+    path.unlink(missing_ok=True)  # The file may have been moved to the trash.
     sync_directory(path.parent)
     set_marker(layout.damage_marker(path.name), False)
     layout.verified_stamp(path.name).unlink(missing_ok=True)

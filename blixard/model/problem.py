@@ -110,6 +110,7 @@ class ProblemKind(StrEnum):
     DRILL_OVERDUE = "drill_overdue"
     OPERATION_FAILED = "operation_failed"
     NOTIFICATION_FAILING = "notification_failing"
+    DELETION_REFUSED = "deletion_refused"
     ORPHANED_DISKS = "orphaned_disks"
     OLD_DISK = "old_disk"
 

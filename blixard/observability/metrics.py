@@ -43,6 +43,7 @@ from blixard.observability.pool_metrics import PoolMetrics
 from blixard.observability.problem_metrics import ProblemMetrics
 from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
+from blixard.observability.trash_metrics import TrashMetrics
 from blixard.observability.usage_metrics import UsageMetrics
 
 _REQUEST_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
@@ -117,6 +118,7 @@ class Metrics:
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.drills = DrillMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
+        self.trash = TrashMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
         self.internal_errors = InternalErrors(self.registry)
         self.stalls = LoopStalls(self.registry)

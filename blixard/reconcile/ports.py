@@ -12,6 +12,7 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.images.replicas import ImageReplicas
@@ -65,6 +66,7 @@ class ReconcilePorts:
     descriptions: Descriptions
     permits: PermitFiles
     replicas: ReplicaStore
+    gate: DeletionGate
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))
     held_back: dict[str, str] = field(default_factory=dict)
     status_notes: dict[str, str] = field(default_factory=dict)

@@ -12,6 +12,9 @@ from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.live_disks import has_overlay
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.volume import MIB, VolumeRecord
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.gate import DeletionGate
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.state.pools.disks import volume_disk
@@ -25,7 +28,8 @@ class VolumeFiles:
     the resize is performed through the VM's domain.
     """
 
-    def __init__(self, backend: Backend, pools: PoolAccess) -> None:
+    def __init__(self, backend: Backend, pools: PoolAccess, gate: DeletionGate) -> None:
+        self._gate = gate
         self._backend = backend
         self._pools = pools
         self._serial = KeyedQueue()
@@ -62,12 +66,18 @@ class VolumeFiles:
         """
         paths = self._pools.paths
         layouts = await self._pools.available_layouts(with_shared=with_shared)
-        for layout in (paths.data, *layouts):
-            await self._serial.run(uuid, self._backend.remove_volume(str(layout.volume(uuid))))
-        for name, pool in paths.state.pools.items() if with_shared else ():
-            if not (pool.spec.capabilities.files or await self._pools.blocker([name])):
-                path = str(paths.disk_layout(name).volume(uuid))
-                await self._serial.run(uuid, retire_copy(self._backend, paths, name, path))
+        files = [layout.volume(uuid) for layout in (paths.data, *layouts)]
+        images = {
+            name: paths.disk_layout(name).volume(uuid)
+            for name, pool in (paths.state.pools.items() if with_shared else ())
+            if not (pool.spec.capabilities.files or await self._pools.blocker([name]))
+        }
+        data = guest_data.volume_copies(paths, uuid, (*files, *images.values()))
+        await self._gate.admit(data, Cause.ORDERED)
+        for file in files:
+            await self._serial.run(uuid, self._backend.remove_volume(str(file)))
+        for name, image in images.items():
+            await self._serial.run(uuid, retire_copy(self._backend, paths, name, str(image)))
 
     async def _ensure_exists(self, volume: VolumeRecord) -> int:
         path = str(self.path(volume))

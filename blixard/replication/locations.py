@@ -68,12 +68,16 @@ class ReplicaLocations:
         if pool_id:
             await in_thread(write)
 
+    async def directories(self, uuid: str) -> list[Path]:
+        """Return the directory in a pool that still exists, and that in the data directory."""
+        pool_id = await self.pool_id(uuid)
+        layouts = (await self.find_pool(pool_id) if pool_id else None, self.data)
+        return [layout.replicas / uuid for layout in layouts if layout is not None]
+
     async def remove(self, uuid: str) -> None:
         """Remove a replica's files, and then the note. The files in a deleted pool stay."""
-        pool_id = await self.pool_id(uuid)
-        for layout in (await self.find_pool(pool_id) if pool_id else None, self.data):
-            if layout is not None:
-                await in_thread(partial(_remove, layout.replicas / uuid))
+        for directory in await self.directories(uuid):
+            await in_thread(partial(_remove, directory))
 
 
 def _remove(directory: Path) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -187,7 +187,7 @@ class ReplicaStore:
 
     async def take_back(self, uuid: str) -> None:
         """Undo the writes of a failed migration to the replica, if `lend` was called for it."""
-        if await self._is_lent(uuid):
+        if await self.is_lent(uuid):
             async with self.open_replica(uuid) as replica:
                 await self.load(replica)
 
@@ -200,6 +200,13 @@ class ReplicaStore:
             await lending.create_from_disks(replica, point, files, boot_state)
             return await in_thread(replica.size_bytes)
 
+    async def merge(self, uuid: str) -> None:
+        """Write the received changes into the disks, so that other programs can read the disks."""
+        async with self.open_replica(uuid) as replica:
+            await self.load(replica)
+            if replica.index.deltas and replica.index.sealed is None:
+                await replica.merge()
+
     async def unshare(self, uuid: str) -> None:
         """Replace the hard links that `create_from_disks` made with copies.
 
@@ -210,7 +217,8 @@ class ReplicaStore:
                 await self.load(replica)
                 await in_thread(partial(lending.unshare_disks, replica))
 
-    async def _is_lent(self, uuid: str) -> bool:
+    async def is_lent(self, uuid: str) -> bool:
+        """Return whether a migration may have written to the replica."""
         with suppress(ReplicaDamagedError), file_errors("reading the replica"):
             index = await in_thread(partial(index_file.read, await self._locations.directory(uuid)))
             return index.lent is not UNSET
@@ -238,7 +246,7 @@ class ReplicaStore:
         """Check the files and the structure of a replica, but not the data in its disks."""
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
-                if await self._is_lent(uuid):
+                if await self.is_lent(uuid):
                     return
                 await self.load(replica)
                 if replica.index.whole is not None and replica.index.sealed is None:
@@ -250,7 +258,7 @@ class ReplicaStore:
         """Verify about `budget_bytes` more of a replica, and return the number of bytes read."""
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
-                if await self._is_lent(uuid):
+                if await self.is_lent(uuid):
                     return 0
                 await self.load(replica)
                 if replica.index.whole is not None and replica.index.sealed is None:
@@ -278,13 +286,27 @@ class ReplicaStore:
             self._raise_if_marked(directory, await in_thread(partial(health_file.read, directory)))
             return (await in_thread(partial(index_file.read, directory))).whole
 
-    async def remove(self, uuid: str, *, unless: Callable[[], bool] = bool) -> None:
+    async def directories(self, uuid: str) -> list[Path]:
+        """Return the directories that `remove` deletes."""
+        with file_errors("reading the replica"):
+            return await self._locations.directories(uuid)
+
+    async def remove(
+        self,
+        uuid: str,
+        *,
+        unless: Callable[[], bool] = bool,
+        before: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
         """Remove a VM's replica.
 
         `unless` is called while the replica is locked. If it returns True, the replica is kept.
+        Otherwise `before` is awaited under the same lock, and may raise to keep the replica.
         """
         async with self._lock(uuid):
             if not unless():
+                if before is not None:
+                    await before()
                 await self._locations.remove(uuid)
                 self._damage.pop(uuid, None)
 

@@ -147,6 +147,7 @@ def _row(
 _VM = _Service("VmService", ServiceGroup.VM_OPS, ResourceKind.VM)
 _VOLUME = _Service("VolumeService", ServiceGroup.VM_OPS, ResourceKind.VOLUME)
 _IMAGE = _Service("VmImageService", ServiceGroup.VM_IMAGES, ResourceKind.IMAGE)
+_TRASH = _Service("TrashService", ServiceGroup.VM_OPS)
 _OPERATION = _Service("OperationService", ServiceGroup.MIGRATION, ResourceKind.OPERATION)
 _SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
 _OFFSITE = _Service("OffsiteCopyService")
@@ -431,6 +432,10 @@ METHODS: tuple[Method, ...] = (
          "notification.write"),
     _row(_NOTIFICATION, r.SendTestNotificationRequest, r.SendTestNotificationReply,
          "notification.write", _LOCAL, waits=True, where=Routing.NODE),
+    _row(_TRASH, r.ListTrashRequest, r.ListTrashReply, "pool.write", where=Routing.NODE),
+    _row(_TRASH, r.AddToTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
+    _row(_TRASH, r.RestoreFromTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
+    _row(_TRASH, r.PurgeTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),

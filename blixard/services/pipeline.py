@@ -59,7 +59,6 @@ from blixard.services.base.ownership import check_owner
 from blixard.services.base.resources import SUBJECT_FIELD, named_records
 from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
-from blixard.services.importing.orphans import orphan_backing_images
 from blixard.services.problems.service import ProblemService
 from blixard.services.problems.support_archive import Route
 from blixard.services.registry import build_handlers, validate_request
@@ -122,12 +121,7 @@ class Pipeline:
         self._call_authorizer = CallAuthorizer(self.authorizer)
         self.shutdown = ShutdownSignal()
         self.sessions = Sessions(lambda: node_ctx.state, node_ctx.now_ms)
-        self.import_tracker = ImportTracker(
-            node_ctx.images,
-            lambda: node_ctx.state,
-            node_ctx.consensus.read_index,
-            lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms),
-        )
+        self.import_tracker = ImportTracker(node_ctx.images, node_ctx.gate)
         self.problems = ProblemService(readiness)
         self._route: Route = self.unary
         self._handlers = build_handlers(

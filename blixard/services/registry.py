@@ -41,6 +41,7 @@ from blixard.services.replication import rpcs as replication
 from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.tenants import rpcs as tenants
+from blixard.services.trash import rpcs as trash
 from blixard.services.usage import rpcs as usage
 from blixard.services.usage.service import UsageService
 from blixard.services.validation.version_gate import check_levels
@@ -82,6 +83,7 @@ _SUBJECTS = (
     notifications,
     playbook,
     pools,
+    trash,
     problems,
     replication,
     security_groups,

@@ -187,6 +187,9 @@ async def test_disk_swap_is_completed_after_a_restart(
     assert lost.is_awaiting_handover(), "the restore command may still be in flight"
     monkeypatch.setattr(staging, "STALE_SECONDS", 0)
     await remove_leftovers(node.pipeline.node_ctx)
+    trash = node.pipeline.node_ctx.gate.trash
+    (entry,) = trash.entries.values()
+    await trash.purge(entry)
     await node.stop()
     node.fail = lambda operation, uuid: None
     await node.start()

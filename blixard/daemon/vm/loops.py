@@ -19,6 +19,7 @@ from blixard.hypervisor.networks.forwarding import PortForwarder
 from blixard.images.store import ImageStore
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import user_data_of
+from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.descriptions.loop import DescriptionLoop
 from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.fencing import Fencing
@@ -70,6 +71,7 @@ class VmLoops:
         peers: PeerPorts,
         *,
         images: ImageStore,
+        gate: DeletionGate,
         image_replicas: ImageReplicas,
         secrets: SecretBox,
         fencing: Fencing,
@@ -117,7 +119,7 @@ class VmLoops:
             streams=self._streams,
             user_data=partial(_user_data, secrets),
             backend=backend,
-            volumes=VolumeFiles(backend, pools),
+            volumes=VolumeFiles(backend, pools, gate),
             pools=pools,
             descriptions=Descriptions(
                 settings.node.name, lambda: node.state, node.log_position, pools
@@ -126,6 +128,7 @@ class VmLoops:
             replicas=ReplicaStore(
                 layout, backend, images.path, promotion_policy, pools.find_layout
             ),
+            gate=gate,
             fencing=fencing,
             live_copies=self._live_copies,
         )
@@ -239,6 +242,7 @@ class VmLoops:
             pools=pools,
             descriptions=ports.descriptions,
             find_lost_disks=self._vms.find_lost_disks,
+            merge_replica=ports.replicas.merge,
         )
 
     def start(self) -> None:

@@ -95,6 +95,14 @@ class Staging:
             commit_partial(self._volume_path(uuid))
         write_private(self.files.directory / _COMPLETE_MARKER, self.id.encode())
 
+    def paths(self, keep_uuids: Collection[str] = ()) -> list[Path]:
+        """Return what a complete restore has staged, except the volumes in `keep_uuids`."""
+        volumes = [uuid for uuid in self._volumes(self.files) if uuid not in keep_uuids]
+        images = [Path(path) for key, path in self._images().items() if key not in keep_uuids]
+        # The directory with the markers comes last, so that an interrupted move finds the rest.
+        directories = filter(None, (self._pool_directory(), self.files.directory))
+        return [*map(self._volume_path, volumes), *images, *directories]
+
     def discard(self, keep_uuids: Collection[str] = ()) -> None:
         """Remove all staged files, except the volumes whose UUIDs are in `keep_uuids`."""
         for uuid in self._volumes(self.files):

@@ -38,6 +38,8 @@
       volumes/
         <uuid>.qcow2           a volume, which outlives the VMs that it was attached to
         old-<id>/<name>.qcow2  the volumes that a VM left here when it failed over
+      incoming/<uuid>          a migration's ID; see blixard.reconcile.migration.leftovers
+      trash/<id>.json          an entry of the trash, whose data is renamed to trash-<id>-<name>
       standby/
         <uuid>/                the replica of another node's VM; see blixard.replication.index
       descriptions/
@@ -79,6 +81,7 @@ _SPLIT_PREFIXES = (_OVERLAY_PREFIX, _CHANGES_PREFIX, _MERGE_NOTE)
 _POOL_ROOT = re.compile(r"blixard-(shared|local)-[0-9a-f]{16}(-.+)?")
 _FILE = re.compile(r"/(?!dev/(?!shm/))")
 """The start of an absolute path that does not name a device."""
+TRASH_PREFIX = "trash-"
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
@@ -147,6 +150,13 @@ def is_shared_file(path: Path | str) -> bool:
 def draft_path(path: str) -> str:
     """Return the path under which a disk is written until it is complete."""
     return f"{path}.draft"
+
+
+def trash_path(path: str, entry_id: str) -> str:
+    """Return the path that a disk or a directory has while it is in the trash."""
+    if rbd_names.is_rbd(path):
+        return f"{path}.{TRASH_PREFIX}{entry_id}"
+    return str(Path(path).with_name(f"{TRASH_PREFIX}{entry_id}-{Path(path).name}"))
 
 
 def is_overlay(path: Path) -> bool:
@@ -262,6 +272,7 @@ class Layout:
     """Paths under a node's data directory, or under a `pool_root`. No I/O."""
 
     def __init__(self, data: Path) -> None:
+        self.trash = data / "trash"
         self.vms = data / "vms"
         self.volumes = data / "volumes"
         self.replicas = data / "standby"
@@ -282,6 +293,10 @@ class Layout:
     def volume(self, uuid: str) -> Path:
         """Return the path of a volume's file."""
         return self.volumes / f"{uuid}.qcow2"
+
+    def incoming_note(self, uuid: str) -> Path:
+        """Return the path of the ID of the migration that is writing a VM's files."""
+        return self.vms.with_name("incoming") / uuid
 
     def old_disk_directories(self, key: str) -> tuple[Path, Path]:
         """Return the directories for the files and the volumes that a failed-over VM left here."""

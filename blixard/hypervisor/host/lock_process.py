@@ -35,7 +35,11 @@ def _hold(path: str, offset: int) -> None:
 
 
 def _is_locked(path: str, offset: int) -> bool:
-    descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW)
+    return has_lock(os.open(path, os.O_RDWR | os.O_NOFOLLOW), offset)
+
+
+def has_lock(descriptor: int, offset: int) -> bool:
+    """Return whether another open file has locked the byte at `offset`."""
     return _lock_call(descriptor, fcntl.F_OFD_GETLK, fcntl.F_WRLCK, offset) != fcntl.F_UNLCK
 
 

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from threading import Thread
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.host import lock_process
 
 QEMU_READ_LOCK = 100
@@ -54,6 +55,17 @@ def is_locked(paths: Iterable[Path], offset: int) -> bool:
     with _start("find", offset, paths) as process:
         try:
             return _read_answer(process)
+        except OSError as error:
+            if error.errno not in UNSUPPORTED_ERRORS:
+                raise
+            return False
+
+
+def is_locked_locally(path: Path, offset: int) -> bool:
+    """Like `is_locked`, but without a child process. Only for a file in the data directory."""
+    with closing_fd(os.open(path, os.O_RDONLY)) as descriptor:
+        try:
+            return lock_process.has_lock(descriptor, offset)
         except OSError as error:
             if error.errno not in UNSUPPORTED_ERRORS:
                 raise

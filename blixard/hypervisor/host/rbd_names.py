@@ -11,6 +11,7 @@ A disk in an RBD pool has the path ``rbd:CEPH_POOL/IMAGE``, as in QEMU. If the p
     blixard-<id>-base-<sha256>        a base image, of which root disks are clones
     blixard-<id>-base-<sha256>.<x>    a base image that is being uploaded or removed
     <disk>.replaced-<x>               a disk that was replaced, and has snapshots or clients
+    <disk>.trash-<x>                  a disk in the trash
 
 ``<id>`` is the random ID of the Blixard pool. Two clusters that share a Ceph pool therefore never
 use the same name, and a name of any other form is never taken for a disk.

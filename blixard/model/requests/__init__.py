@@ -40,6 +40,7 @@ from blixard.model.requests.security_group import *
 from blixard.model.requests.session import *
 from blixard.model.requests.snapshot import *
 from blixard.model.requests.token import *
+from blixard.model.requests.trash import *
 from blixard.model.requests.usage import *
 from blixard.model.requests.vm import *
 from blixard.model.requests.vm_backup import *

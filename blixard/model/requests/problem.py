@@ -6,6 +6,7 @@ from blixard.model.base import Value
 from blixard.model.problem import FaultTolerance, Problem, ProblemKind
 from blixard.model.replicated.state_check import StateDigest
 from blixard.model.transport import PeerPath, RelayConnection
+from blixard.model.trash import TrashEntry
 
 
 class ListProblemsRequest(Value, frozen=True):
@@ -114,6 +115,7 @@ class NodeObservations(Value, frozen=True):
     vxlan_lost_mtus: dict[str, int] = {}
     disconnected_guests: dict[str, str] = {}
     stalls: tuple[LoopStall, ...] = ()
+    refused_deletions: tuple[TrashEntry, ...] = ()
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

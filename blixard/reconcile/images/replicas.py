@@ -23,6 +23,9 @@ from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.replicated.commands import PLACING_LEVEL, Body, ReportImage
 from blixard.model.replicated.records import Outcome
 from blixard.model.transfer import Priority, Transfer
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.gate import DeletionGate, DeletionRefusedError
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
@@ -52,6 +55,7 @@ class ImageReplicaPorts:
 
     node: str
     images: ImageStore
+    gate: DeletionGate
     transfers: ImageMover
     state: Callable[[], ClusterState]
     propose: Callable[[Body], Awaitable[Outcome]]
@@ -166,6 +170,10 @@ class ImageReplicas:
 
         :raises BlixardError: FAILED_PRECONDITION with the reason why the replica must stay.
         """
+        try:
+            await self._ports.gate.admit(guest_data.image(self.path(sha256)), Cause.ORDERED)
+        except DeletionRefusedError as error:
+            raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
         async with AsyncExitStack() as stack:
             await self._run_steps(s.drop_replica(self._ports.node, sha256), stack, _ignore_progress)
         _log.info("removed image replica", sha256=sha256)

@@ -31,6 +31,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.reconcile.migration.data_path import Probed, probe_native, start_early_probe
 from blixard.reconcile.migration.early_probe import EarlyProbe
 from blixard.reconcile.migration.image_wait import wait_for_local_image
+from blixard.reconcile.migration.leftovers import forget_incoming, remove_leftovers
 from blixard.reconcile.migration.onto_replica import expected_use, take_back_replica
 from blixard.reconcile.migration.plan import (
     Step,
@@ -47,7 +48,6 @@ from blixard.reconcile.migration.target import (
 )
 from blixard.reconcile.migration.verification_wait import wait_for_verification
 from blixard.reconcile.pending_changes import is_before_sending
-from blixard.reconcile.vm.pool_files import discard_root_disk
 from blixard.state.vm import retention
 
 _log = structlog.get_logger(__name__)
@@ -375,13 +375,11 @@ class _Participant:
         failing_over = vm is not None and vm.node == vms.node and vm.recovering
         if vm is None or vm.node != vms.node or failing_over:
             permits.revoke(operation.vm)
-            await vms.backend.undefine(operation.vm, str(vms.files(operation.vm).directory))
-            await discard_root_disk(vms, operation.vm)
-            known = {volume.uuid: volume.node for volume in vms.state().volumes.values()}
-            for uuid in operation.volumes if isinstance(operation.volumes, tuple) else ():
-                if known.get(uuid) != vms.node or failing_over:
-                    await vms.volumes.discard(uuid)
+            own = {v.uuid for v in vms.state().volumes.values() if v.node == vms.node}
+            volumes = [uuid for uuid in operation.volumes or () if failing_over or uuid not in own]
+            await remove_leftovers(vms, operation, volumes)
             await take_back_replica(vms, operation.vm)
+        await forget_incoming(vms, operation)
         await vms.propose(TidyOperation(id=operation.id, node=vms.node))
         self._release_slot()
 

@@ -27,6 +27,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.replication.replica_gate import admit_replica
 from blixard.reconcile.vm.migration_files import delete_own_chain
 from blixard.replication import boot
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
@@ -55,6 +56,7 @@ async def prepare_target(
     paths |= {_disk_key(disk.path): disk.path for disk in domain.disks}
     read_only = {_disk_key(disk.path) for disk in domain.disks if disk.read_only}
     try:
+        await admit_replica(ports, vm.uuid)
         since, files = await ports.replicas.lend(
             vm, _disk_sizes(state, vm), paths.keys() - read_only
         )
@@ -73,7 +75,9 @@ async def take_back_replica(ports: ReconcilePorts, uuid: str) -> None:
     A failure is only logged, because the next user of the replica tries again.
     """
     try:
-        await ports.replicas.take_back(uuid)
+        if await ports.replicas.is_lent(uuid):
+            await admit_replica(ports, uuid)
+            await ports.replicas.take_back(uuid)
     except BlixardError as error:
         _log.warning("failed to roll back a replica", uuid=uuid, error=error.message)
 
@@ -110,6 +114,7 @@ async def split_source(
 
     Returns the plan with the record of that replica. Call `restore_source` if the VM stays here.
     """
+    await admit_replica(ports, vm.uuid)
     try:
         split = await ports.backend.split_changes(vm.uuid, plan.since, plan.checkpoint)
     except BlixardError:

@@ -40,6 +40,7 @@ from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfer
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration import onto_replica
+from blixard.reconcile.migration.leftovers import admit_incoming, forget_incoming
 from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.reconcile.vm.desired import desired_domain
@@ -83,6 +84,7 @@ class MigrationTarget:
         vms = self._ports.vms
         await vms.fencing.admit(vm.uuid)
         await vms.pools.require(disks_of(vms.state(), vm))
+        await admit_incoming(vms, operation, vm)
         disks, sizes = self._volumes(vm)
         local_vm = drop_unusable_addresses(vms.state(), replace(vm, node=operation.target))
         domain = await self._image_holds.enter_async_context(
@@ -168,7 +170,10 @@ class MigrationTarget:
         await restore_snapshots(self._ports.vms, vm)
         total = operation.progress.bytes_total
         progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
-        await advance_migration(self._ports, operation, OperationState.COMPLETED, progress=progress)
+        if await advance_migration(
+            self._ports, operation, OperationState.COMPLETED, progress=progress
+        ):
+            await forget_incoming(self._ports.vms, operation)
 
     async def close(self) -> None:
         """Stop protecting the guest's images from eviction."""

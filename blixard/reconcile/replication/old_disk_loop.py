@@ -29,7 +29,10 @@ from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.replication.replica_gate import remove_replica
 from blixard.reconcile.vm.plan import is_off
 from blixard.state.replication.last_copies import is_needed
 
@@ -137,7 +140,7 @@ class OldDiskLoop:
         if uuid in ports.state().replicas_by_node.get(ports.node, ()):
             await ports.replicas.unshare(uuid)
         else:
-            await ports.replicas.remove(uuid)
+            await remove_replica(ports, uuid)
         try:
             await ports.backend.merge_changes(uuid, str(ports.files(uuid).directory))
         except BlixardError as error:
@@ -174,6 +177,8 @@ class OldDiskLoop:
             kept = await in_thread(
                 partial(old_disks.set_aside, layouts, old_disk.id, old_disk.vm, old_disk.volumes)
             )
+            rest = guest_data.vm_files(ports.pools.paths, old_disk.vm)
+            await ports.gate.admit(rest, Cause.ORDERED, ends_guest=True)
             await ports.backend.undefine(old_disk.vm, str(ports.files(old_disk.vm).directory))
         await self._report_split_brain(old_disk.id)
         _log.info("set old disks aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)
@@ -240,6 +245,9 @@ class OldDiskLoop:
         required = await pools.require_local_layouts(old_disk.paths)
         # Also clean the other available pools, because an interrupted disk move can leave a
         # directory there that contains no disk.
-        for layout in (self._layout, *required, *await pools.available_layouts()):
+        layouts = (self._layout, *required, *await pools.available_layouts())
+        data = guest_data.old_disk(pools.paths, old_disk, layouts)
+        await self._ports.gate.admit(data, Cause.ORDERED)
+        for layout in layouts:
             await in_thread(partial(old_disks.remove, layout, old_disk.id))
         await self._ports.propose(ReportOldDisk(id=old_disk.id))

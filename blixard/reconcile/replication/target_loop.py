@@ -19,14 +19,15 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.standby import LoseStandby, ReplicaFault
+from blixard.reconcile.deletion.gate import DeletionRefusedError
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.replication.old_disk_bases import old_disk_bases
 from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
+from blixard.reconcile.replication.replica_gate import admit_replica, remove_replica
 from blixard.reconcile.replication.scrub import ReplicaScrubber
 from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.receiving import receive
-from blixard.state.activities import node_activities
-from blixard.state.activities.kinds import NodeAction
 from blixard.state.pools.replicas import replica_pool
 
 _log = structlog.get_logger(__name__)
@@ -57,6 +58,7 @@ class ReplicationTargetLoop:
         self._closed = False
         self._has_failed = False
         self._awaits_migration = False  # A migration may delay the removal of a replica.
+        self._once_needed: set[str] = set()  # This process has seen a record of these replicas.
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
@@ -87,6 +89,8 @@ class ReplicationTargetLoop:
         ports, state = self._ports, self._ports.state()
         pool_id = ports.pools.id_of(replica_pool(state, state.vms[uuid], ports.node))
         await ports.descriptions.before_change(DataRef(DataKind.REPLICA, uuid))
+        await admit_replica(ports, uuid)
+        self._once_needed.add(uuid)
         await ports.replicas.place(uuid, pool_id, unless=partial(self._is_recorded_complete, uuid))
         return partial(self._serve, peer, uuid, epoch)
 
@@ -175,6 +179,7 @@ class ReplicationTargetLoop:
             return replicas, state.vms if watches_vms else None, state.restore_pause
 
         async for _ in ports.watch(watched):
+            self._once_needed.update(ports.state().replicas_by_node.get(ports.node, ()))
             self._wakeup.set()
 
     def _is_recorded_complete(self, uuid: str) -> bool:
@@ -216,13 +221,16 @@ class ReplicationTargetLoop:
             # Catch up with the log before removing replicas. While the log is being replayed, the
             # state may not list a needed replica yet.
             await self._catch_up()
-        if node_activities.blocker(self._ports.state(), self._ports.node, NodeAction.CLEAN_UP):
-            return  # A replica that the restored state does not list may be the last copy of a VM.
         for uuid in unassigned:
-            if not self._is_needed(uuid):
-                _log.info("removing obsolete replica", uuid=uuid)
-                with self._continue_after_error(uuid):
-                    await store.remove(uuid, unless=partial(self._is_needed, uuid))
+            cause = Cause.EXPIRED if uuid in self._once_needed else Cause.UNRECORDED
+            is_needed = partial(self._is_needed, uuid)
+            if not is_needed():
+                # The gate reports a refusal, and the end of a pause wakes this loop.
+                with self._continue_after_error(uuid), suppress(DeletionRefusedError):
+                    await remove_replica(self._ports, uuid, cause, unless=is_needed)
+                    if not is_needed():
+                        _log.info("removed an obsolete replica", uuid=uuid)
+                        self._once_needed.discard(uuid)
 
     async def _report_lost_replicas(self) -> None:
         node, state = self._ports.node, self._ports.state()

@@ -23,7 +23,7 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.image_progress import ReportCallback
-from blixard.reconcile.vm.pool_files import relocate_snapshots
+from blixard.reconcile.vm.pool_files import admit_overwrite, relocate_snapshots
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import REMOTE_READS, Action
 from blixard.state.cluster import ClusterState
@@ -79,6 +79,7 @@ async def clone_disks(
     clone_source = (
         None if cloning is UNSET else _clone_source(ports, source, cloning, record.location.pool)
     )
+    await admit_overwrite(ports, record)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
     async with ports.images.hold(record.image_sha256) as image:
         domain = build_domain(record, ports.pools.paths.files(record), image, user_data="")

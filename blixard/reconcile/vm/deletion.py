@@ -17,7 +17,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.migration_files import keep_replica, restore_source
-from blixard.reconcile.vm.pool_files import disk_exists, remove_vm
+from blixard.reconcile.vm.pool_files import admit_deletion, admit_overwrite, disk_exists, remove_vm
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.replication import unverified
 from blixard.state.pools.disks import disks_of, root_disk
@@ -34,6 +34,7 @@ async def finish_deletion(
         await remove_vm(ports, vm, observed)
         await ports.propose(RemoveVm(uuid=vm.uuid))
         return
+    await admit_deletion(ports, vm)
     try:
         size_bytes = await _retain_files(ports, vm, observed)
     except BlixardError as error:
@@ -70,6 +71,7 @@ async def _retain_files(ports: ReconcilePorts, vm: VmRecord, observed: Observati
         await keep_replica(ports, vm)
         for snapshot in await backend.snapshots(vm.uuid):
             if snapshot.name not in kept:
+                await admit_overwrite(ports, vm)
                 await backend.snapshot_delete(vm.uuid, snapshot.name)
         await FailoverFiles(ports).save(vm, vm.location.pool)
     elif vm.is_recovered and vm.kept_snapshots and not kept:

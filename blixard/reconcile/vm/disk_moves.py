@@ -17,7 +17,7 @@ from blixard.hypervisor.contract.pools import DiskMove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObsoleteDisk
 from blixard.model.replicated.records import VmRecord
-from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots, retire_copy
+from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
 from blixard.reconcile.vm.pool_files import disk_exists, relocate_snapshots, remove_copy
@@ -108,9 +108,7 @@ class DiskMover:
             # old cluster state, the copy that is recorded as obsolete can be the disk's only file.
             if not await disk_exists(ports, disk):
                 return False
-            paths = ports.pools.paths
-            await retire_copy(ports.backend, paths, pool, str(paths.disk(disk, pool)))
-            await remove_copy(ports, disk, pool)
+            await remove_copy(ports, disk, pool, is_replaced=True)
         await ports.propose(ForgetObsoleteDisk(disk=disk.ref, turn=disk.location.turn))
         await ports.read_index()
         return True

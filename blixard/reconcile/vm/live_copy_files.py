@@ -21,6 +21,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import MIB
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
 from blixard.reconcile.vm.migration_files import keep_replica
@@ -107,4 +109,7 @@ async def clean_up(ports: ReconcilePorts, files: VmFiles, copy: LiveCopy) -> Non
         for note in (files.copied_note, *map(files.copy_checkpoint, range(len(copy.volumes) + 1))):
             await in_thread(partial(note.unlink, missing_ok=True))
         replaced = Staging(files.directory.parent, copy.replaced_id)
+        staged = await in_thread(partial(replaced.paths, recorded))
+        data = guest_data.staged_restore(ports.pools.paths, replaced.id, staged)
+        await ports.gate.admit(data, Cause.ORDERED)
         await in_thread(partial(replaced.discard, recorded))

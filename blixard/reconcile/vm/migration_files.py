@@ -18,6 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.replication.replica_gate import remove_replica
 from blixard.replication.sending import chain_for
 
 _log = structlog.get_logger(__name__)
@@ -34,7 +35,7 @@ async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
         # The split also stored the disks as a replica on this node. Remove that replica first,
         # because its files are hard links to the disks that the merge changes.
         if not vm.recovering:
-            await ports.replicas.remove(vm.uuid)
+            await remove_replica(ports, vm.uuid)
         await ports.backend.merge_changes(vm.uuid, str(files.directory))
         await delete_own_chain(ports, vm)
     await restore_snapshots(ports, vm)
@@ -64,7 +65,7 @@ async def keep_replica(ports: ReconcilePorts, vm: VmRecord) -> None:
     if vm.recovering or not await in_thread(files.rollback_note.exists):
         return
     try:
-        await ports.replicas.remove(vm.uuid)
+        await remove_replica(ports, vm.uuid)
         await ports.backend.keep_replica(vm.uuid, str(files.directory))
     except BlixardError as error:
         _log.warning("failed to delete a rollback point", vm=vm.name, error=error.message)

@@ -8,6 +8,8 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks import old_disks
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.replication import unverified
 from blixard.state.pools.disks import disks_of
@@ -34,6 +36,7 @@ async def put_old_disk_back(ports: ReconcilePorts, vm: VmRecord) -> None:
         old_disks.ReturningDisk(paths.layout(disk.location.pool), disk.ref.uuid, disk.ref.volume)
         for disk in disks_of(state, vm)
     ]
+    await ports.gate.admit(guest_data.old_disk(paths, old_disk, layouts), Cause.OVERWRITE)
     await in_thread(partial(old_disks.put_back, layouts, key, files, disks))
     await in_thread(partial(unverified.remove, files))
     await ports.backend.clear_history([str(path) for path in paths.disks(vm).values()])

@@ -9,11 +9,13 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Observation
-from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.live_disks import has_overlay
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.capabilities import capabilities_of
@@ -58,6 +60,8 @@ async def forget_lost_root_disk(
     # A restored state may not know of a live copy, whose overlay would hide the new disk.
     disk = ports.pools.paths.files(vm).disk
     if not vm.live_copy and await in_thread(partial(has_overlay, disk)):
+        data = guest_data.disk_copy(ports.pools.paths, root_disk(vm), vm.location.pool)
+        await ports.gate.admit(data, Cause.DISCARDED)
         await ports.backend.remove_volume(str(disk))
 
 
@@ -74,9 +78,27 @@ async def relocate_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
         await ports.backend.relocate_snapshots(vm.uuid, paths)
 
 
-async def remove_copy(ports: ReconcilePorts, disk: StoredDisk, pool: str) -> None:
+async def admit_overwrite(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Ask the deletion gate before a change that destroys data within the VM's disks."""
+    data = guest_data.vm_disks(ports.pools.paths, vm, with_volumes=True)
+    await ports.gate.admit(data, Cause.OVERWRITE)
+
+
+async def admit_deletion(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Ask the deletion gate before a VM's deletion ends the guest. No pool has to respond."""
+    data = guest_data.vm_files(ports.pools.paths, vm.uuid)
+    await ports.gate.admit(data, Cause.ORDERED, ends_guest=True)
+
+
+async def remove_copy(
+    ports: ReconcilePorts, disk: StoredDisk, pool: str, *, is_replaced: bool = False
+) -> None:
     """Delete a disk's copy in a pool or in the data directory. The pool must be available."""
-    path = str(ports.pools.paths.disk(disk, pool))
+    paths = ports.pools.paths
+    path = str(paths.disk(disk, pool))
+    await ports.gate.admit(guest_data.disk_copy(paths, disk, pool), Cause.ORDERED)
+    if is_replaced:
+        await retire_copy(ports.backend, paths, pool, path)
     if pool and not disk.ref.volume:
         driver = ports.backend.storage(path)
         await driver.remove_root_disk(path)
@@ -114,11 +136,13 @@ async def remove_vm(ports: ReconcilePorts, vm: VmRecord, observed: Observation |
     """Delete the domain and the files of a VM that is being deleted."""
     state, backend = ports.state(), ports.backend
     pooled = [disk for disk in disks_of(state, vm) if disk.location.pool in state.pools]
+    await admit_deletion(ports, vm)
     if observed is not None and pooled:
         # Destroy the guest first, so that a hung pool cannot keep the guest running.
         await backend.destroy(vm.uuid)
         if vm.spec.disks and vm.kept_snapshots:
             await ports.pools.require_own(pooled)
+            await admit_overwrite(ports, vm)
             # `backend.undefine` does not remove internal snapshots from disks in a shared pool.
             # Delete them here, or they would remain in the volumes, which outlive the VM.
             for snapshot in await backend.snapshots(vm.uuid) if has_shared_disk(state, vm) else ():
@@ -142,9 +166,3 @@ async def delete_volume_checkpoints(ports: ReconcilePorts, vm: VmRecord) -> None
     with suppress(BlixardError):  # A missing or damaged disk must not block the deletion.
         for chain in await ports.backend.chains(vm.uuid):
             await ports.backend.delete_chain(vm.uuid, chain)
-
-
-async def discard_root_disk(ports: ReconcilePorts, uuid: str) -> None:
-    """Delete a VM's root disk from the local pools, after the VM has left this node."""
-    for layout in await ports.pools.available_layouts():
-        await remove_storage(str(layout.vm(uuid).directory))

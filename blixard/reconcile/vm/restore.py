@@ -13,6 +13,8 @@ from blixard.images.blobs.empty_base import create_if_empty_base
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import VmRestored
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.live_copy_files import copied_disks, keep_replaced_files
@@ -34,6 +36,8 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
         await ports.pools.require_own([root_disk(record)])
     with file_errors("cannot move the restored files into place"):
         if has_pool and await in_thread(staging.is_awaiting_handover):
+            replaced = guest_data.vm_disks(ports.pools.paths, record)
+            await ports.gate.admit(replaced, Cause.ORDERED, ends_guest=True)
             if record.live_copy:
                 await keep_replaced_files(ports, record, record.live_copy)
             await ports.backend.undefine(record.uuid, str(files.directory))

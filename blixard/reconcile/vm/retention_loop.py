@@ -12,10 +12,10 @@ from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm, RemoveDeletedVm
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause, must_wait
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.pool_files import remove_disk
-from blixard.state.activities import node_activities
-from blixard.state.activities.kinds import NodeAction
 from blixard.state.pools.disks import retained_disk
 
 _log = structlog.get_logger(__name__)
@@ -78,10 +78,10 @@ class RetentionLoop:
                 await self._remove(deleted)
             elif (remaining_ms := deleted.expires_at_ms - self._now_ms()) > 0:
                 return min(remaining_ms / 1000, CHECK_SECONDS)
-            # A restored state may list a VM that has been undeleted since.
-            elif not node_activities.blocker(
-                self._ports.state(), self._ports.node, NodeAction.CLEAN_UP
-            ):
+            elif not must_wait(self._ports.state(), self._ports.node, Cause.EXPIRED):
+                # Ask before the proposal too, so that a VM whose data stays can be undeleted.
+                data = guest_data.vm_disks(self._ports.pools.paths, vm)
+                await self._ports.gate.admit(data, Cause.EXPIRED)
                 await self._ports.propose(
                     PurgeDeletedVm(uuid=vm.uuid, expect_revision=vm.revision, expired=True)
                 )
@@ -96,6 +96,7 @@ class RetentionLoop:
             await ports.read_index()
             if ports.state().deleted_vms.get(vm.uuid) != deleted:
                 return
+            await ports.gate.admit(guest_data.vm_files(ports.pools.paths, vm.uuid), Cause.ORDERED)
             await ports.backend.undefine(vm.uuid, str(ports.files(vm.uuid).directory))
             if vm.root_location:
                 await remove_disk(ports, retained_disk(deleted))

@@ -27,6 +27,7 @@ from blixard.reconcile.pools.foreign_snapshots import claim_snapshot_name
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.plan import Step
+from blixard.reconcile.vm.pool_files import admit_overwrite
 from blixard.state.pools.disks import disks_of
 
 _log = structlog.get_logger(__name__)
@@ -185,6 +186,7 @@ class SnapshotReconciler:
                             quiesce=record.spec.quiesce_backups is not Quiesce.NEVER,
                         )
                 else:
+                    await admit_overwrite(self._ports, record)
                     await backend.snapshot_delete(self._uuid, snapshot.name)
             except BlixardError as error:
                 if error.code in TRANSIENT_CODES:

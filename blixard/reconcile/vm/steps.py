@@ -38,7 +38,7 @@ from blixard.reconcile.vm.plan import (
     reset_report,
     restart_stopped_report,
 )
-from blixard.reconcile.vm.pool_files import forget_lost_root_disk
+from blixard.reconcile.vm.pool_files import admit_deletion, admit_overwrite, forget_lost_root_disk
 from blixard.reconcile.vm.promote_replica import (
     promote_to_disks,
 )
@@ -83,6 +83,8 @@ class StepExecutor:
     async def _execute(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
         backend = self._ports.backend
         if step is Step.SHUTDOWN:
+            if record.deleting:
+                await admit_deletion(self._ports, record)
             # Record the button press first, because `shutdown` may press the button and then fail.
             self.stopping = after_button_press(record, self.stopping, time.monotonic())
             await backend.shutdown(self._uuid)
@@ -123,6 +125,7 @@ class StepExecutor:
             elif step is Step.REPORT_REVERTED:
                 await self._report(record, reverted_report(record, observed))
             else:
+                await admit_overwrite(self._ports, record)
                 await execute_revert_step(step, backend, record, revert)
 
     @asynccontextmanager

@@ -194,6 +194,14 @@ def record_diagnostics(node_ctx: NodeContext, call: Call) -> None:
     node_ctx.audit.record_denial(replace(event, code="ok"))
 
 
+def record_local_change(
+    node_ctx: NodeContext, call: Call, resource: str, fields: tuple[str, ...]
+) -> None:
+    """Record a change that has no log entry, in the same chain as `record_diagnostics`."""
+    event = _denial_event(node_ctx, call, resource, "", Code.UNAVAILABLE)
+    node_ctx.audit.record_denial(replace(event, code="ok", fields=fields))
+
+
 def record_cross_tenant_access(
     node_ctx: NodeContext, call: Call, visible_state: ClusterState
 ) -> None:

@@ -19,6 +19,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.requests import NodeObservations
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.drain.balancing_loop import LatestLoad
 from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.pools.paths import DiskPaths
@@ -65,6 +66,7 @@ class NodeContext:
     audit: AuditTrail
     files: Layout
     images: ImageStore
+    gate: DeletionGate
     backups: BackupStores
     usage: UsageRecorder
     stop_timeout_seconds: int

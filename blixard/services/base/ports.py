@@ -131,6 +131,7 @@ class GuestPorts:
     pools: PoolAccess
     descriptions: Descriptions
     find_lost_disks: Callable[[str], Awaitable[None]]
+    merge_replica: Callable[[str], Awaitable[None]]
 
     async def power_off(self, uuid: str) -> None:
         """Power a guest off, once the control loop has finished its current step for the VM.

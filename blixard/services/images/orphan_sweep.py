@@ -7,15 +7,17 @@ treated as an orphan, not even by the sweep that follows a failed import of the 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import structlog
 
-from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.watermark import Watch
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.gate import DeletionGate, DeletionRefusedError
+from blixard.reconcile.deletion.rules import Cause
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
@@ -30,22 +32,14 @@ The daemon's startup and new imports are blocked during that wait.
 class ImportTracker:
     """Tracks the imports in progress on this node, and removes orphans when no import is running.
 
-    :param read_index: waits until `state` contains all committed changes.
-    :param needed: a blocking function that returns the SHA-256 of each file that must be kept even
-        without an image record.
+    An orphan that the first sweep finds goes to the trash. This process has seen the deletion or
+    the failed import of any later orphan, whose space is therefore freed at once.
     """
 
-    def __init__(
-        self,
-        images: ImageStore,
-        state: Callable[[], ClusterState],
-        read_index: Callable[[], Awaitable[int]],
-        needed: Callable[[], Collection[str]] = frozenset,
-    ) -> None:
+    def __init__(self, images: ImageStore, gate: DeletionGate) -> None:
         self._images = images
-        self._state = state
-        self._read_index = read_index
-        self._needed = needed
+        self._gate = gate
+        self._unexplained: set[str] | None = None
         self._active_imports = 0
         self._needs_sweep = False
         self._sweep_lock = asyncio.Lock()
@@ -77,6 +71,7 @@ class ImportTracker:
         images = self._state().images
         async for _ in watch(lambda: (self._state().images,)):
             before, images = images, self._state().images
+            self._forget_recorded()
             if any(key not in images for key in before):
                 await self.on_record_deleted()
 
@@ -94,13 +89,21 @@ class ImportTracker:
                 for stored in await self._images.list()
                 if self._state().image_by_content(stored.sha256) is None
             ]
-            # A restored state lacks the records of the images that were imported after its backup.
-            if not orphans or not await self._catch_up() or self._state().restore_pause:
+            if self._unexplained is None:
+                self._unexplained = set(orphans)
+            if not orphans or not await self._catch_up():
                 return
-            needed = await in_thread(self._needed)
+            self._forget_recorded()
             for sha256 in orphans:
-                if sha256 not in needed:
-                    await self._remove(sha256)
+                cause = Cause.UNRECORDED if sha256 in self._unexplained else Cause.EXPIRED
+                await self._remove(sha256, cause)
+
+    def _state(self) -> ClusterState:
+        return self._gate.ports.state()
+
+    def _forget_recorded(self) -> None:
+        if self._unexplained:
+            self._unexplained -= {image.sha256 for image in self._state().images.values()}
 
     async def _catch_up(self) -> bool:
         """Wait for the newest state; return False, and request another sweep, if that fails.
@@ -111,7 +114,7 @@ class ImportTracker:
         """
         try:
             async with asyncio.timeout(CATCH_UP_SECONDS):
-                await self._read_index()
+                await self._gate.ports.read_index()
         except (BlixardError, TimeoutError):
             self._needs_sweep = True
             return False
@@ -126,13 +129,16 @@ class ImportTracker:
             self._needs_sweep = True
             _log.error("failed to scan for orphaned images", error=str(error))
 
-    async def _remove(self, sha256: str) -> None:
+    async def _remove(self, sha256: str, cause: Cause) -> None:
         try:
             async with self._images.claim(sha256) as remove:
                 # Check again that no record refers to the file. `claim` has locked the file, so no
                 # such record can appear between this check and the removal.
                 if self._state().image_by_content(sha256) is None:
+                    await self._gate.admit(guest_data.image(self._images.path(sha256)), cause)
                     await remove()
+        except DeletionRefusedError as error:
+            _log.debug("kept an orphaned image", sha256=sha256, reason=error.message)
         except BlixardError as error:
             self._needs_sweep = True  # the file is in use; the next sweep removes it
             _log.warning(

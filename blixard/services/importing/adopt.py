@@ -57,11 +57,9 @@ async def discard_foreign_domain(
         volume = require_discardable(
             await in_thread(partial(orphans.orphaned_volumes, ctx.node_ctx)), request.domain
         )
-        await in_thread(partial(orphans.discard_volume, Path(volume.disk_path)))
+        await orphans.discard_volume(ctx.node_ctx, Path(volume.disk_path))
     else:
-        await ctx.node_ctx.hypervisor().discard_foreign(
-            request.domain, orphans.orphan_predicate(ctx.node_ctx)
-        )
+        await orphans.discard_domain(ctx.node_ctx, request.domain)
     _log.warning(
         "removed orphaned domain or volume", domain=request.domain, by=ctx.call.principal.name
     )

@@ -6,18 +6,15 @@ orphans' domains, disks and backing images are kept until an operator adopts or 
 
 from __future__ import annotations
 
-from collections.abc import Collection
-from contextlib import suppress
 from pathlib import Path
 
-from blixard.hypervisor.contract.adoption import OrphanPredicate
-from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.disks.volume_files import remove_volume
-from blixard.hypervisor.host import locks
-from blixard.hypervisor.host.files import file_errors
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.contract.adoption import OrphanPredicate, require_discardable
+from blixard.hypervisor.host.layout import TRASH_PREFIX
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.gate import DeletionRefusedError
+from blixard.reconcile.deletion.rules import Cause, Verdict
 from blixard.services.base.node_context import NodeContext
 from blixard.state.pools.orphans import is_misplaced
 
@@ -48,38 +45,36 @@ def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
             left_over=True,
         )
         for file in files
-        if file.stem not in recorded
+        if file.stem not in recorded and not file.name.startswith(TRASH_PREFIX)
     )
 
 
-def discard_volume(path: Path) -> None:
-    """Remove an orphaned volume, unless a guest or a restore has the file open. Blocking."""
-    with file_errors(f"checking whether {path} is in use"):
-        is_open = locks.is_locked([path], locks.QEMU_READ_LOCK)
-    if is_open:
+async def discard_volume(node_ctx: NodeContext, path: Path) -> None:
+    """Remove an orphaned volume, unless a guest or a restore has the file open."""
+    data = guest_data.volume_copies(node_ctx.disk_paths, path.stem, [path])
+    try:
+        await node_ctx.gate.admit(data, Cause.DISCARDED)
+    except DeletionRefusedError as error:
         message = (
             f"{path} is in use by a guest or a restore, and may be the newest copy of a volume: "
             "see docs/operations/lost-disks.md, section A volume under another UUID"
         )
-        raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
-    remove_volume(path)
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain") from error
+    await node_ctx.hypervisor().remove_volume(str(path))
 
 
-def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[str]:
-    """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
-    hashes = set()
-    # If a root disk is in a storage pool, a small text file in the VM's directory names the backing
-    # image.
-    for note in vm_root.glob(f"*/{VmFiles(Path()).base_note}"):
-        if note.parent.name not in known:
-            with suppress(OSError):
-                hashes.add(note.read_text())
-    for disk in vm_root.glob("*/*.qcow2"):
-        if disk.parent.name not in known:
-            try:
-                header = read_header(disk)
-            except (BlixardError, OSError):
-                continue  # a damaged disk no longer needs its backing image
-            if header is not None and header.backing_path:
-                hashes.add(Path(header.backing_path).name)
-    return frozenset(hashes)
+async def discard_domain(node_ctx: NodeContext, name: str) -> None:
+    """Remove an orphaned domain and its files in the data directory, unless those are in use."""
+    backend, is_orphan = node_ctx.hypervisor(), orphan_predicate(node_ctx)
+    uuid = require_discardable(await backend.list_foreign(is_orphan), name).uuid
+    try:
+        data = guest_data.vm_files(node_ctx.disk_paths, uuid)
+        verdict = await node_ctx.gate.admit(data, Cause.DISCARDED)
+    except DeletionRefusedError as error:
+        message = (
+            f"domain {name} is running, or a program has its disk open: first run virsh shutdown "
+            f"{name} or virsh destroy {name}"
+        )
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain") from error
+    if verdict is Verdict.DELETE:
+        await backend.discard_foreign(name, is_orphan)

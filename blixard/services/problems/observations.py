@@ -15,8 +15,11 @@ from blixard.hypervisor.host.addresses import own_addresses
 from blixard.model.errors import BlixardError
 from blixard.model.requests import NodeObservations, TransportStatusReply, Usage
 from blixard.model.transport import CircuitState, PathKind, PeerPath, TransportKind
+from blixard.model.trash import TrashState
+from blixard.reconcile.deletion.upkeep import list_entries
 from blixard.services.base.node_context import NodeContext
 from blixard.services.cluster.certificates import certificate_reply
+from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.usage.history import HOST
 
 RESOLVE_TIMEOUT_SECONDS = 1.0
@@ -41,6 +44,7 @@ class Observer:
         with suppress(BlixardError):  # a node without listeners has no transports
             transport = node_ctx.cluster_ports.peers.transport_status()
         usage = node_ctx.usage.newest.get(HOST, Usage())
+        refused = [e for e in list_entries(node_ctx.gate) if e.state is TrashState.REFUSED]
         observations = replace(
             node_ctx.host_observations(),
             not_ready_reason=not_ready_reason,
@@ -51,6 +55,7 @@ class Observer:
                 if path.node in voter_names
             ),
             hosted_relays=self._hosted_relays,
+            refused_deletions=tuple(refused[:PER_KIND_MAX]),
             state_digests=tuple(node_ctx.state_machine.digests),
             memory_used_bytes=usage.memory_used_bytes,
             memory_total_bytes=usage.memory_total_bytes,

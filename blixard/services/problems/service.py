@@ -46,6 +46,7 @@ LIST_METHODS = {
     "vm": BY_KEY["VmService/ListVms"],
     "volume": BY_KEY["VolumeService/ListVolumes"],
     "old-disk": BY_KEY["NodeService/ListOldDisks"],
+    "trash": BY_KEY["NodeService/ListNodes"],
     "operation": BY_KEY["OperationService/ListOperations"],
     "schedule": BY_KEY["BackupScheduleService/ListBackupSchedules"],
     "store": BY_KEY["VmService/ListVmBackupStores"],

@@ -31,8 +31,9 @@ from blixard.services.staging.restore_journal import (
     write_journal,
 )
 from blixard.services.staging.staged_images import discard_images, finish_images
-from blixard.state.activities import node_activities, vm_activities
-from blixard.state.activities.kinds import NodeAction, Resource
+from blixard.services.trash.stale_restores import admit_stale_restore
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Resource
 from blixard.state.pools.disks import problem_on
 
 T = TypeVar("T")
@@ -190,8 +191,6 @@ async def remove_leftovers(node_ctx: NodeContext) -> None:
         return
     await node_ctx.consensus.read_index()
     state = node_ctx.state_machine.state
-    if node_activities.blocker(state, node_ctx.node, NodeAction.CLEAN_UP):
-        return  # The restored state lacks the restores that were committed after its backup.
     referenced_ids = vm_activities.reserved(state.vms.values(), Resource.STAGING)
     volumes = {volume.uuid for volume in state.volumes.values()}
     unavailable = [
@@ -202,7 +201,8 @@ async def remove_leftovers(node_ctx: NodeContext) -> None:
     ]
     for staging in stale:
         awaits_pool = await run_file_io(partial(any, map(staging.uses, unavailable)))
-        if staging.id not in referenced_ids and not awaits_pool:
+        is_due = staging.id not in referenced_ids and not awaits_pool
+        if is_due and await admit_stale_restore(node_ctx, staging, volumes):
             await discard_images(node_ctx, staging, volumes)
             await run_file_io(partial(staging.discard, volumes))
             _log.info("removed the files of an interrupted restore", id=staging.id)

@@ -95,6 +95,21 @@ export const CLUSTER_MAPPINGS = {
     commands: [bulkCommand("vm old-disk delete", id, nonEmpty({ "data-lost": data_lost, yes: true }))],
   }),
 
+  "TrashService/AddToTrash": ({ id, node }) => ({
+    task: task("Move to the trash", id, "trash", { node, id, state: "trashed" }),
+    commands: [command("trash add", [id], { node })],
+  }),
+
+  "TrashService/RestoreFromTrash": ({ id, node }) => ({
+    task: task("Restore the trash entry", id, "trash", { node, id, state: "restored" }),
+    commands: [command("trash restore", [id], { node })],
+  }),
+
+  "TrashService/PurgeTrash": ({ id, node }) => ({
+    task: task("Purge the trash entry", id, "trash", { node, id, state: "absent" }),
+    commands: [command("trash purge", [id], { node, yes: true })],
+  }),
+
   "OperationService/CancelOperation": ({ id }) => ({
     task: task("Cancel the operation", id, "operation", { id, state: "cancelled" }),
     commands: [command("operation cancel", [id])],

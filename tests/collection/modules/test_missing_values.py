@@ -48,6 +48,7 @@ HARMLESS = {
     "public_headers min_severity smtp_port smtp_security format routing_key",
     "OFFSITE_COPY": "store node every cluster_state paused",
     "ORPHANED_DISK": "node vcpus memory firmware secure_boot tpm",
+    "TRASH_INFO": "node",
     "ORPHANED_DISK_INFO": "node",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
@@ -93,7 +94,7 @@ SAFE_DEFAULTS = (
 OTHER_STATES = (
     "present verified restored disk_restored file_restored initialized undeleted armed disarmed "
     "cancelled active cordoned drained synchronized resolved paused resumed started stopped "
-    "restarted running adopted completed firmware_restored acquired renewed released"
+    "restarted running adopted completed firmware_restored acquired renewed released trashed"
 )
 """The states that delete nothing without a further option."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -15,6 +16,9 @@ from blixard.model.replicated.secret import ceph_key_of
 from blixard.model.vm import Firmware, VmState
 from blixard.model.vm_recovery import RecoverVm
 from blixard.model.volume import MIB
+from blixard.reconcile.deletion import guest_data, upkeep
+from blixard.reconcile.deletion.gate import DeletionRefusedError
+from blixard.reconcile.deletion.rules import Cause
 from tests.hypervisor.rbd_disks import RbdPool, own_rbd_pool
 from tests.support.clusters.in_process_hosts import SECRETS, Hosts
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
@@ -75,3 +79,23 @@ async def test_vm_migrates_fails_over_with_its_boot_state_and_leaves_nothing(
     hosts.commit(c.DeleteVm(uuid=uuid, stop_force=True, stop_timeout_seconds=0))
     await hosts.until(lambda: uuid not in hosts.state.vms, SECONDS)
     assert (pool.images(), await driver.load_state(disk, "boot")) == ([], b"")
+
+
+async def test_open_image_is_refused_and_passes_through_the_trash(
+    hosts: Hosts, pool: RbdPool
+) -> None:
+    ports, uuid = hosts["n1"].vm_ports, str(uuid4())
+    gate, path = ports.gate, pool.layout.volume(uuid)
+    data = guest_data.volume_copies(ports.pools.paths, uuid, [path])
+    async with ports.backend.storage(str(path)).open_writer(str(path), MIB, None) as writer:
+        await writer.write(0, b"data")
+        with pytest.raises(DeletionRefusedError, match="is in use"):
+            await gate.admit(data, Cause.UNRECORDED)
+    (entry_id,) = gate.trash.entries
+    for change, images in (
+        (upkeep.add, [f"volume-{uuid}.trash-{entry_id}"]),
+        (upkeep.restore, [f"volume-{uuid}"]),
+        (upkeep.purge, []),
+    ):
+        await change(gate, gate.trash.entries[entry_id], dry_run=False)
+        assert pool.images() == images

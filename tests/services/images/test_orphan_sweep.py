@@ -12,6 +12,7 @@ from blixard.services.images import orphan_sweep
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.state.cluster import ClusterState
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.deletion_gate import make_gate
 
 
 async def no_leader() -> int:
@@ -29,7 +30,7 @@ async def test_file_stays_if_its_record_arrives_with_the_newest_state(node: InPr
         states.append(node.state)
         return 1
 
-    await ImportTracker(images, lambda: states[-1], catch_up).sweep()
+    await ImportTracker(images, make_gate("n1", node.root, lambda: states[-1], catch_up)).sweep()
     assert len(await images.list()) == 1
 
 
@@ -39,12 +40,14 @@ async def test_file_stays_without_a_quorum(
 ) -> None:
     monkeypatch.setattr(orphan_sweep, "CATCH_UP_SECONDS", 0.01)
     images = node.images
-    await ImportTracker(images, ClusterState, read_index).sweep()
+    await ImportTracker(images, make_gate("n1", node.root, ClusterState, read_index)).sweep()
     assert len(await images.list()) == 1
 
 
 async def test_file_without_a_record_in_the_newest_state_is_removed(node: InProcessNode) -> None:
     images = node.images
     assert len(await images.list()) == 1
-    await ImportTracker(images, ClusterState, node.node.consensus.read_index).sweep()
+    await ImportTracker(
+        images, make_gate("n1", node.root, ClusterState, node.node.consensus.read_index)
+    ).sweep()
     assert not await images.list()

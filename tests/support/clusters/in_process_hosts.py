@@ -48,6 +48,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.observability.pool_metrics import PoolMetrics
+from blixard.reconcile.deletion.ports import Storage
 from blixard.reconcile.descriptions.loop import DescriptionLoop
 from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
@@ -73,6 +74,7 @@ from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.state.pools.disks import new_location
+from tests.support.deletion_gate import make_gate
 
 SHA = "ab" * 32
 SECRETS = SecretBox(bytes(32))
@@ -238,6 +240,15 @@ class Host:
             SECRETS,
         )
         self.backend.use_rbd_pools(pools.find_connection)
+        descriptions = Descriptions(
+            self.name,
+            lambda: self.log.state,
+            lambda: DataVersion(1, self.log.applied.value),
+            pools,
+        )
+        storage = Storage(self.backend, pools, descriptions)
+        gate = make_gate(self.name, self.root, lambda: self.log.state, self.read_index, storage)
+        await gate.trash.open()
         ports = ReconcilePorts(
             node=self.name,
             state=lambda: self.log.state,
@@ -249,14 +260,10 @@ class Host:
             streams=no_streams(),
             user_data=lambda record: "",
             backend=self.backend,
-            volumes=VolumeFiles(self.backend, pools),
+            volumes=VolumeFiles(self.backend, pools, gate),
+            gate=gate,
             pools=pools,
-            descriptions=Descriptions(
-                self.name,
-                lambda: self.log.state,
-                lambda: DataVersion(1, self.log.applied.value),
-                pools,
-            ),
+            descriptions=descriptions,
             permits=self.permits,
             replicas=ReplicaStore(
                 self.layout,

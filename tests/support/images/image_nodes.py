@@ -29,6 +29,7 @@ from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.services.images.orphan_sweep import ImportTracker
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.deletion_gate import make_gate
 
 
 class FakeStream:
@@ -157,6 +158,7 @@ class ImageNode:
         self.ports = ImageReplicaPorts(
             node=name,
             images=self.store,
+            gate=make_gate(name, root, lambda: log.state, log.node.consensus.read_index),
             transfers=self.mover,
             state=lambda: log.state,
             propose=lambda body: log.propose(body, name),
@@ -176,7 +178,7 @@ class ImageNode:
             self.ports,
             self.replicas,
             consensus.watch,
-            sweep=ImportTracker(self.store, self.ports.state, consensus.read_index).sweep,
+            sweep=ImportTracker(self.store, self.ports.gate).sweep,
             on_failure=self._log.defects.append,
         )
         self.loop.start()

@@ -66,6 +66,7 @@ class Storage:
             "backups.index._BUSY_SECONDS": 0,
             "hypervisor.host.locks.ReadLock": _ReadLock,
             "hypervisor.host.locks.is_locked": self._is_locked,
+            "hypervisor.host.locks.is_locked_locally": lambda path, offset: is_open(str(path)),
             "hypervisor.host.pools._copy_block": lambda *operands: None,
             "hypervisor.host.pools.supports_direct_io": lambda path: True,
             "reconcile.pools.access.mount_ids": lambda path: (),

@@ -15,6 +15,7 @@ from typing import Any
 
 from blixard.client.blocking import Client
 from blixard.client.retry import NEVER
+from blixard.hypervisor.host.layout import TRASH_PREFIX
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
@@ -243,7 +244,8 @@ def is_libvirt_available() -> bool:
 
 def _files(root: Path) -> tuple[str, ...]:
     found = sorted(str(path.relative_to(root)) for path in root.rglob("*") if path.is_file())
-    return tuple(found)
+    # A daemon that is killed just before an import commits moves the image to the trash.
+    return tuple(name for name in found if TRASH_PREFIX not in name)
 
 
 def _is_stable(name: str) -> bool:

@@ -171,6 +171,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetRestorePause", "ClusterService/DeclareLost"),
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     *("VmService/RecreateVmDisk", "VmService/CancelLiveCopy", "PoolService/AdoptDisk"),
+    *("TrashService/AddToTrash", "TrashService/RestoreFromTrash", "TrashService/PurgeTrash"),
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     *(f"NotificationService/{verb}NotificationTarget" for verb in ("Set", "Delete")),

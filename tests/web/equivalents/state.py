@@ -76,6 +76,7 @@ def read_state(client: Client, calls: Path) -> State:
         f"old_disk/{disk.name}": {"node": disk.node, "state": disk.state.value}
         for disk in client.old_disks()
     }
+    state |= {f"trash/{entry.name}": {"state": entry.state.value} for entry in client.trash()}
     for store in client.vm_backup_stores().stores:
         state[f"store/{store.name}"] = {"initialized": bool(store.id)}
     for backup in client.vm_backups(store="nas"):

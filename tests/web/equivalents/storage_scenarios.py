@@ -9,14 +9,18 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
+from playwright.sync_api import Page
+
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
+from tests.support.clusters.stray_data import refused_volume, trashed_volume
 from tests.support.storage.orphans import add_orphaned_volume
 from tests.support.vm.foreign_vms import TPM_STATE
 from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
+from tests.support.web.dialogs import row
 from tests.web.equivalents.case import Case, Rounds, scenario
 from tests.web.equivalents.faults import SLOW_IMAGE, SLOW_VM
 from tests.web.equivalents.vm_scenarios import create_vms
@@ -294,3 +298,25 @@ def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
     client.delete_volume("found")
     wait_until(lambda: not client.pool("strays").disks, "the pool is empty")
     client.delete_pool("strays")  # A later scenario creates a pool at the same path.
+
+
+@scenario("trash.change")
+def trash(cluster: WebCluster, _directory: Path) -> Rounds:
+    def case(name: str, button: str, state: str) -> Case:
+        def press(page: Page) -> None:
+            row(page, "Trash", name).get_by_role("button", name=button).click()
+
+        expected = {f"trash/{name}": {"state": state} if state else None}
+        return Case("trash.change", "/hosts/n1", [press], {}, expected, has_ids=True)
+
+    client, data_dir = cluster.client, cluster.data_dir("n1")
+    for name in ("wanted", "useless"):
+        trashed_volume(client, data_dir, name)
+    refused_volume(client, data_dir, "doubtful")
+    yield [
+        case("doubtful", "Move to trash", "trashed"),
+        case("wanted", "Restore", "restored"),
+        case("useless", "Purge", ""),
+    ]
+    for entry in client.trash():
+        client.purge_trash(entry.id)

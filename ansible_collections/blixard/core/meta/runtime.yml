@@ -37,6 +37,8 @@ action_groups:
     - blixard_operation_info
     - blixard_orphaned_disk
     - blixard_orphaned_disk_info
+    - blixard_trash
+    - blixard_trash_info
     - blixard_operation_wait
     - blixard_policy
     - blixard_policy_info
@@ -140,6 +142,10 @@ plugin_routing:
       redirect: blixard.core.blixard_orphaned_disk
     orphaned_disk_info:
       redirect: blixard.core.blixard_orphaned_disk_info
+    trash:
+      redirect: blixard.core.blixard_trash
+    trash_info:
+      redirect: blixard.core.blixard_trash_info
     operation_wait:
       redirect: blixard.core.blixard_operation_wait
     policy:
@@ -271,6 +277,10 @@ plugin_routing:
       redirect: blixard.core.blixard_orphaned_disk
     orphaned_disk_info:
       redirect: blixard.core.blixard_orphaned_disk_info
+    trash:
+      redirect: blixard.core.blixard_trash
+    trash_info:
+      redirect: blixard.core.blixard_trash_info
     operation_wait:
       redirect: blixard.core.blixard_operation_wait
     policy:

@@ -98,6 +98,8 @@ NOTIFICATION_TARGET = _spec("blixard_notification_target", no_log={"password": T
 VM_LIVE_COPY = _spec("blixard_vm_live_copy")
 VM_RECREATE_DISK = _spec("blixard_vm_recreate_disk")
 ORPHANED_DISK_INFO = _spec("blixard_orphaned_disk_info")
+TRASH = _spec("blixard_trash")
+TRASH_INFO = _spec("blixard_trash_info")
 ORPHANED_DISK = _spec("blixard_orphaned_disk")
 DELETED_VM = _spec("blixard_deleted_vm")
 DELETED_VM_INFO = _spec("blixard_deleted_vm_info")

@@ -530,6 +530,12 @@ MODULES = {
         'dest': {'type': 'path'},
     },
     'blixard_token_info': {'name': {'type': 'str'}, 'include_inactive': {'type': 'bool', 'default': False}},
+    'blixard_trash': {
+        'node': {'type': 'str', 'required': True},
+        'id': {'type': 'str', 'required': True},
+        'state': {'type': 'str', 'required': True, 'choices': ['trashed', 'restored', 'absent']},
+    },
+    'blixard_trash_info': {'node': {'type': 'str'}},
     'blixard_vm': {
         'name': {'type': 'str', 'required': True},
         'state': {

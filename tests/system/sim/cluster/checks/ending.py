@@ -15,6 +15,7 @@ from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
+from blixard.model.trash import TrashState
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
@@ -183,6 +184,9 @@ def _files(world: World, client: Client) -> Iterator[str]:
         client.delete_vm_backups(backups, node=node, data_lost=True)
     for node, key in world.data.losses.kept_stagings:  # The manual leaves these to the operator.
         Staging(Layout(world[node].data_dir).vms, key).discard()
+    for entry in (entry for node in world.hosts for entry in client.trash(node=node)):
+        if entry.state is not TrashState.REFUSED or world.state.history_gaps:
+            client.purge_trash(entry.id, node=entry.node)
     layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))
     for layout in map(Layout, layouts):
         for directory in (layout.vms, layout.volumes, layout.replicas):

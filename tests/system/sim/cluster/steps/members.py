@@ -5,10 +5,12 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterator
 from functools import partial
+from pathlib import Path
 
 from blixard.hypervisor.disks.staging import Staging
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
+from blixard.reconcile.deletion import entries
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
 from tests.system.lab.sequences.model import LOCAL_POOL
@@ -43,6 +45,10 @@ def _discard_restores(actor: Actor, host: SimulatedHost) -> None:
     volumes = {volume.uuid for volume in actor.state.volumes.values()}
     for path in host.data_dir.glob("vms/restoring-*"):
         Staging(path.parent, path.name.removeprefix("restoring-")).discard(volumes)
+    for entry in entries.load_all(host.data_dir / "trash").values():
+        for path in (Path(part.path) for part in entry.trashed_parts):
+            shutil.rmtree(path, ignore_errors=True)
+            path.unlink(missing_ok=True)
 
 
 def _is_member(actor: Actor, host: SimulatedHost) -> bool:

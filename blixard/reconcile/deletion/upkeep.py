@@ -1,0 +1,172 @@
+"""Carries out an operator's changes to the trash, and removes expired and outdated entries."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import structlog
+from msgspec.structs import replace
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.trash import TrashEntry, TrashKind, TrashState, describe_data
+from blixard.reconcile.deletion import rules
+from blixard.reconcile.deletion.entries import Entry
+from blixard.reconcile.deletion.evidence import Findings, find_disks
+from blixard.reconcile.deletion.gate import DeletionGate
+from blixard.reconcile.deletion.guest_data import is_current, record_summary
+from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.pools.paths import DiskPaths
+
+_log = structlog.get_logger(__name__)
+
+CHECK_SECONDS = 30.0
+
+
+def list_entries(gate: DeletionGate) -> tuple[TrashEntry, ...]:
+    """Return the entries, oldest first. Reads only memory."""
+    entries = sorted(gate.trash.entries.values(), key=lambda entry: (entry.since_ms, entry.id))
+    return tuple(entry.view(gate.ports.node) for entry in entries)
+
+
+def _is_outdated(gate: DeletionGate, entry: Entry) -> bool:
+    """Return whether data in place has got another purpose, so that a VM may need the data now."""
+    if entry.state is TrashState.TRASHED:
+        return False
+    paths = DiskPaths(gate.ports.state(), gate.ports.node, gate.ports.data)
+    if not entry.is_recorded and is_current(paths, entry.data):
+        return True
+    return entry.records != record_summary(paths.state, paths.node, entry.data)
+
+
+async def add(gate: DeletionGate, entry: Entry, *, dry_run: bool) -> bool:
+    """Move the data of an entry to the trash, and return whether that is a change."""
+    if entry.state is TrashState.TRASHED:
+        return False
+    if not dry_run:
+        entry = await _finish_restore(gate, entry)
+    findings = await _require_unused(gate, entry)
+    if not dry_run:
+        await gate.trash.add(await gate.trash.new_entry(entry.data, findings))
+    return True
+
+
+async def restore(gate: DeletionGate, entry: Entry, *, dry_run: bool) -> bool:
+    """Move the data of an entry back, and return whether that is a change."""
+    if entry.state is not TrashState.TRASHED:
+        if not dry_run:
+            await _finish_restore(gate, entry)
+        return False
+    if entry.is_purging:
+        raise _precondition(gate, entry, "is being purged")
+    found = await find_disks(gate.ports, entry.trashed_parts + entry.data.parts)
+    for trashed, part in zip(entry.trashed_parts, entry.data.parts, strict=True):
+        if trashed in found and part in found:
+            raise _precondition(gate, entry, f"cannot be restored, because {part.path} exists")
+        if trashed not in found and part not in found:
+            raise _precondition(gate, entry, f"is incomplete: {trashed.path} is missing")
+    if _would_be_overwritten(gate, entry):
+        raise _precondition(gate, entry, "cannot be restored while a record claims its paths")
+    if not dry_run:
+        await gate.trash.restore(entry)
+    return True
+
+
+async def purge(gate: DeletionGate, entry: Entry, *, dry_run: bool) -> bool:
+    """Delete the data of an entry, and return True."""
+    await _require_unused(gate, entry)
+    if not dry_run:
+        await gate.trash.purge(entry)
+    return True
+
+
+async def run(gate: DeletionGate, now_ms: Callable[[], int]) -> None:
+    """Call `check_entries` periodically while there are entries.
+
+    :param now_ms: returns the earliest time that can be the current time, so that one fast clock
+        does not empty the trash.
+    """
+    while True:
+        await gate.trash.has_entries.wait()
+        await asyncio.sleep(CHECK_SECONDS)
+        await check_entries(gate, now_ms())
+        if not gate.trash.entries:
+            gate.trash.has_entries.clear()
+
+
+async def check_entries(gate: DeletionGate, now_ms: int) -> None:
+    """Purge the expired entries, and drop the entries that no longer apply."""
+    for entry in list(gate.trash.entries.values()):
+        try:
+            async with gate.lock(entry.data):
+                if gate.trash.entries.get(entry.id) is entry:
+                    await _check_entry(gate, entry, now_ms)
+        except BlixardError as error:
+            _log.warning("failed to update a trash entry", id=entry.id, error=str(error))
+
+
+async def _check_entry(gate: DeletionGate, entry: Entry, now_ms: int) -> None:
+    ports = gate.ports
+    if entry.state is TrashState.REFUSED:
+        if _is_outdated(gate, entry) or not await gate.still_refuses(entry.id):
+            await gate.trash.forget(entry)
+    elif entry.state is TrashState.RESTORED:
+        await ports.read_index()
+        entry = await _finish_restore(gate, entry)
+        exists = await find_disks(ports, gate.trash.reachable(entry.data.parts))
+        if _is_outdated(gate, entry) or not exists:
+            await gate.trash.forget(entry)
+    elif entry.is_purging or entry.expires_at_ms <= now_ms:
+        await ports.read_index()  # A cluster without quorum may be about to need the data.
+        if not rules.must_wait(ports.state(), ports.node, Cause.EXPIRED):
+            await _require_unused(gate, entry, Cause.UNRECORDED)
+            await gate.trash.purge(entry)
+            ports.audit("PurgeTrash", entry.view(ports.node))
+
+
+async def _finish_restore(gate: DeletionGate, entry: Entry) -> Entry:
+    """Complete a restore that a crash or an error has interrupted."""
+    is_interrupted = entry.state is TrashState.RESTORED and (
+        entry.descriptions
+        or await find_disks(gate.ports, gate.trash.reachable(entry.trashed_parts))
+    )
+    return await gate.trash.restore(entry) if is_interrupted else entry
+
+
+async def _require_unused(
+    gate: DeletionGate, entry: Entry, cause: Cause = Cause.DISCARDED
+) -> Findings:
+    if entry.is_recorded or _is_outdated(gate, entry):
+        raise _precondition(gate, entry, "may be needed by a VM")
+    kind, parts = entry.data.kind, entry.data.parts
+    if entry.state is TrashState.TRASHED:  # A domain with the VM's UUID uses other files.
+        kind, parts = TrashKind.DISK if kind is TrashKind.VM else kind, entry.trashed_parts
+    findings = await gate.examine(
+        replace(entry.data, kind=kind, parts=gate.trash.reachable(parts)), cause
+    )
+    if findings.evidence.is_in_use:
+        raise _precondition(gate, entry, "is in use")
+    return findings
+
+
+def _would_be_overwritten(gate: DeletionGate, entry: Entry) -> bool:
+    """Return whether a migration, a replication or a deletion is about to use the data's paths."""
+    state, node, key = gate.ports.state(), gate.ports.node, entry.data.key
+    if entry.data.kind is TrashKind.REPLICA:
+        return key in state.replicas_by_node.get(node, ())
+    vm, old_disk = state.vms.get(key), state.old_disks.get(key)
+    return (
+        bool(vm and vm.node == node and (vm.deleting or vm.restoring))
+        or bool(old_disk and old_disk.deleting)
+        or key in state.deleted_vms
+        or any(volume.uuid == key and volume.deleting for volume in state.volumes.values())
+        or any(
+            operation.vm == key and (not operation.ended or node in operation.leftovers)
+            for operation in state.operations.values()
+        )
+    )
+
+
+def _precondition(gate: DeletionGate, entry: Entry, problem: str) -> BlixardError:
+    subject = describe_data(entry.view(gate.ports.node))
+    return BlixardError(Code.FAILED_PRECONDITION, f"{subject} {problem}", field="id")

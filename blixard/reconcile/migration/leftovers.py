@@ -1,0 +1,94 @@
+"""Frees a VM's paths on a migration's target, and removes the files that a migration leaves.
+
+The files of an incoming VM have no description yet. Once the deletion gate has cleared their paths,
+the target therefore notes the operation's ID. Without that note, the files are not the migration's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from functools import partial
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.host.domain_dir import remove_storage
+from blixard.hypervisor.host.files import file_errors, make_directory, write_private
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import OperationRecord
+from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.gate import DeletionRefusedError
+from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.descriptions.content import volumes_of
+from blixard.state.pools.disks import local_pools_of
+
+
+async def admit_incoming(ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord) -> None:
+    """Let the migration overwrite the VM's paths on its target, or raise FAILED_PRECONDITION."""
+    paths, is_own = ports.pools.paths, await _owns_paths(ports, operation)
+    pools = map(paths.layout, local_pools_of(paths.state, vm))
+    volumes = (volume.uuid for volume in volumes_of(paths.state, vm))
+    data = guest_data.vm_files(paths, vm.uuid, pools, volumes)
+    try:
+        await ports.gate.admit(data, _cause(is_own=is_own), ends_guest=is_own)
+    except DeletionRefusedError as error:
+        raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
+    note = paths.data.incoming_note(vm.uuid)
+
+    def write() -> None:
+        if not note.parent.exists():
+            make_directory(note.parent)
+        write_private(note, operation.id.encode())
+
+    with file_errors("preparing for the migration"):
+        await in_thread(write)
+
+
+async def forget_incoming(ports: ReconcilePorts, operation: OperationRecord) -> None:
+    """Remove the note of a migration that has ended."""
+    if await _has_note(ports, operation):
+        note = ports.pools.paths.data.incoming_note(operation.vm)
+        with file_errors(f"removing {note}"):
+            await in_thread(partial(note.unlink, missing_ok=True))
+
+
+async def remove_leftovers(
+    ports: ReconcilePorts, operation: OperationRecord, volumes: Collection[str]
+) -> None:
+    """Remove the VM's domain, its root disk and the `volumes` by UUID. Shared disks stay."""
+    uuid, paths, is_own = operation.vm, ports.pools.paths, await _owns_paths(ports, operation)
+    if is_own:  # First, because probing a hung pool must not delay the end of the guest.
+        await ports.gate.admit(guest_data.vm_files(paths, uuid), Cause.ORDERED, ends_guest=True)
+        await ports.backend.undefine(uuid, str(ports.files(uuid).directory))
+    pools = await ports.pools.available_layouts()
+    try:
+        data = guest_data.vm_files(paths, uuid, pools, volumes)
+        await ports.gate.admit(data, _cause(is_own=is_own))
+    except DeletionRefusedError:
+        if is_own:
+            raise
+        return  # The migration has written nothing here, so its cleanup is complete.
+    if not is_own:
+        await ports.backend.undefine(uuid, str(ports.files(uuid).directory))
+    for layout in pools:
+        await remove_storage(str(layout.vm(uuid).directory))
+    for volume in volumes:
+        await ports.volumes.discard(volume)
+
+
+def _cause(*, is_own: bool) -> Cause:
+    return Cause.ORDERED if is_own else Cause.OBSTRUCTING
+
+
+async def _owns_paths(ports: ReconcilePorts, operation: OperationRecord) -> bool:
+    state = ports.state()
+    # An earlier version, which writes no note, may have begun the migration.
+    may_lack_note = state.level < DESCRIPTIONS_LEVEL and not state.history_gaps
+    return ports.node == operation.source or may_lack_note or await _has_note(ports, operation)
+
+
+async def _has_note(ports: ReconcilePorts, operation: OperationRecord) -> bool:
+    note = ports.pools.paths.data.incoming_note(operation.vm)
+    with file_errors(f"reading {note}"):
+        return await in_thread(lambda: note.exists() and note.read_bytes() == operation.id.encode())

@@ -1,0 +1,1 @@
+"""The handlers for the trash, which is in `blixard.reconcile.deletion`."""

@@ -1,0 +1,35 @@
+"""Steps that fill and manage the trash. None of them may affect the data of a VM."""
+
+from __future__ import annotations
+
+import os
+
+from blixard.hypervisor.disks.staging import Staging
+from blixard.hypervisor.host.layout import Layout
+from tests.system.sim.cluster.actor import Actor, step
+
+
+@step(0.3)
+def abandon_restore(actor: Actor) -> None:
+    """Leave the complete files of a restore that has no record, and is due for the cleanup."""
+    node = actor.pick(name for name in actor.world.hosts if name not in actor.world.faulty)
+    staging = Staging(Layout(actor.world[node].data_dir).vms, f"{actor.random.getrandbits(32):x}")
+    staging.create()
+    staging.files.disk.write_bytes(b"abandoned")
+    staging.finish()
+    for path in staging.files.directory.iterdir():
+        os.utime(path, (0, 0))
+    actor.did(f"abandoned a restore on {node}")
+
+
+@step(1, "AddToTrash", "RestoreFromTrash", "PurgeTrash")
+def change_trash(actor: Actor) -> None:
+    hosts = (host for host in actor.world.hosts.values() if any(host.data_dir.glob("trash/*")))
+    node, admin = actor.pick(host.name for host in hosts), actor.admin
+    entry = actor.pick(admin.trash(node=node), lambda entry: entry.id)
+    if actor.chance(0.3):
+        admin.purge_trash(entry.id, node=node)
+    elif actor.chance(0.6):
+        admin.restore_from_trash(entry.id, node=node)
+    else:
+        admin.add_to_trash(entry.id, node=node)
