@@ -143,6 +143,7 @@ class Client:
     renew_maintenance_lock = _blocking(AsyncClient.renew_maintenance_lock)
     release_maintenance_lock = _blocking(AsyncClient.release_maintenance_lock)
     restore_pause = _blocking(AsyncClient.restore_pause)
+    recovery_plan = _blocking(AsyncClient.recovery_plan)
     set_restore_pause = _blocking(AsyncClient.set_restore_pause)
     declare_lost = _blocking(AsyncClient.declare_lost)
     deleted_vms = _blocking(AsyncClient.deleted_vms)

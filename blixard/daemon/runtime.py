@@ -412,6 +412,7 @@ class NodeRuntime:
         self.operation_loop.start()
         self._drill_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
+        await self.vm_loops.catch_up.wait_briefly()
 
     async def close(self) -> None:
         """Stop all loops, even if stopping one of them fails.

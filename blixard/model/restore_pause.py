@@ -31,6 +31,24 @@ class RestorePause(Value, frozen=True):
     running_vms: tuple[str, ...] = ()
 
 
+class RecoveryPlan(Value, frozen=True):
+    """How far the state has caught up with the data, and what the end of the pause deletes.
+
+    :param is_catching_up: whether a reachable node is still comparing its data with the state.
+    :param awaited_nodes: the nodes whose data has not been compared. Nothing is deleted there.
+    :param awaited_pools: likewise for pools.
+    :param changes: the records that the latest recovery has taken from newer data.
+    :param undecided: what is kept until an operator decides.
+    """
+
+    is_catching_up: bool = False
+    awaited_nodes: tuple[str, ...] = ()
+    awaited_pools: tuple[str, ...] = ()
+    changes: tuple[str, ...] = ()
+    undecided: tuple[str, ...] = ()
+    deletions: tuple[str, ...] = ()
+
+
 class SetRestorePause(Value, frozen=True, tag="set_restore_pause"):
     """Begins or ends the pause. `state_at_ms` is used only when the pause begins."""
 

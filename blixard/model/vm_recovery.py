@@ -89,6 +89,7 @@ class OldDiskOrigin(Value, frozen=True):
     :param data_at_ms: the latest time at which the guest can have written to the disks.
     :param pools: the local pool of each disk, by volume name. The root disk's name is ''.
     :param verification: the result of a verification that found damage or did not finish.
+    :param is_diverged: whether a recovery has continued from another copy, which may lack writes.
     """
 
     data_at_ms: int
@@ -97,6 +98,7 @@ class OldDiskOrigin(Value, frozen=True):
     disk_bytes: int
     is_damaged: bool = False
     verification: VerificationRecord | UnsetType = UNSET
+    is_diverged: bool | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):

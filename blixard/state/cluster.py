@@ -34,6 +34,7 @@ from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
+from blixard.model.replicated.catch_up import CatchUpRecord, RecordOrigin
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.devices import DeviceClassRecord
 from blixard.model.replicated.ha import LeaseRecord
@@ -120,6 +121,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     the retention for later deletions. No UUID is in both `vms` and `deleted_vms`.
     `host_shutdowns` holds the members that have announced a host shutdown, and have not returned.
     `devices` holds the PCI and USB devices by node, and `device_classes` the classes by name.
+    `catch_up` and `record_origins` exist after a recovery: see :mod:`blixard.state.recovery`.
     `incarnation` is the latest incarnation that a recovery or a command has started, or 0.
     `history_gaps` are the parts of the log that recoveries have dropped. `backup_position` is set
     only in a state backup, and is the log position of that backup.
@@ -192,6 +194,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     restore_pause: RestorePause | None = None
     restore_unacknowledged_by: tuple[str, ...] = ()
     incarnation: int = 0
+    catch_up: CatchUpRecord | None = None
+    record_origins: HashTrieMap[str, RecordOrigin] = HashTrieMap()
     history_gaps: tuple[HistoryGap, ...] = ()
     backup_position: DataVersion = UNVERSIONED
     devices: HashTrieMap[str, tuple[HostDevice, ...]] = HashTrieMap()

@@ -33,6 +33,7 @@ from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
+from blixard.model.replicated.catch_up import CatchUpRecord, RecordOrigin
 from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.devices import DeviceClassRecord
@@ -127,6 +128,8 @@ class Snapshot(Value, frozen=True):
     maintenance_lock: MaintenanceLock | UnsetType = UNSET
     restore_pause: RestorePause | UnsetType = UNSET
     restore_unacknowledged_by: tuple[str, ...] | UnsetType = UNSET
+    catch_up: CatchUpRecord | UnsetType = UNSET
+    record_origins: list[tuple[str, RecordOrigin]] | UnsetType = UNSET
     incarnation: int | UnsetType = UNSET
     history_gaps: tuple[HistoryGap, ...] | UnsetType = UNSET
     backup_position: DataVersion | UnsetType = UNSET
@@ -235,6 +238,8 @@ def _tables(state: ClusterState) -> dict[str, object]:
             maintenance_lock=state.maintenance_lock or UNSET,
             restore_pause=state.restore_pause or UNSET,
             restore_unacknowledged_by=state.restore_unacknowledged_by or UNSET,
+            catch_up=state.catch_up or UNSET,
+            record_origins=sorted(state.record_origins.items()) or UNSET,
             incarnation=state.incarnation or UNSET,
             history_gaps=state.history_gaps or UNSET,
             backup_position=UNSET
@@ -350,6 +355,8 @@ def decode(data: bytes) -> ClusterState:
         maintenance_lock=snapshot.maintenance_lock or None,
         restore_pause=snapshot.restore_pause or None,
         restore_unacknowledged_by=snapshot.restore_unacknowledged_by or (),
+        catch_up=snapshot.catch_up or None,
+        record_origins=HashTrieMap(dict(snapshot.record_origins or ())),
         incarnation=snapshot.incarnation or 0,
         history_gaps=snapshot.history_gaps or (),
         backup_position=snapshot.backup_position or UNVERSIONED,

@@ -27,6 +27,7 @@ from blixard.model.replicated import notifications as n
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
+from blixard.model.replicated.catch_up import CATCH_UP_LEVEL, CatchUp, FinishScan
 from blixard.model.replicated.ceph_clients import InvalidateCephClients, RecordCephClients
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
@@ -106,6 +107,7 @@ from blixard.state.nodes import (
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
+from blixard.state.recovery import catch_up
 from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import (
@@ -189,6 +191,16 @@ COMMANDS: Mapping[type, CommandSpec] = {
     AcknowledgeRestore: CommandSpec(incarnations.acknowledge_restore, "", level=INCARNATIONS_LEVEL),
     RaiseIncarnation: CommandSpec(
         incarnations.raise_incarnation, "cluster/recovery", level=INCARNATIONS_LEVEL
+    ),
+    CatchUp: CommandSpec(
+        catch_up.catch_up,
+        "cluster/recovery",
+        catch_up.audit_fields,
+        catch_up.check_proposer,
+        CATCH_UP_LEVEL,
+    ),
+    FinishScan: CommandSpec(
+        catch_up.finish_scan, "", check_proposer=catch_up.check_proposer, level=CATCH_UP_LEVEL
     ),
     SetRestorePause: CommandSpec(
         restore_pause.set_pause,

@@ -91,6 +91,7 @@ INTERNAL = {
     "device_users_by_node",
     "results for retries": "results result_order result_window_ms evicted_ms forgotten_age_ms",
     "identity and counters": "cluster_id level clock_ms age_ms last_network_number",
+    "the catch-up": "catch_up record_origins",
     "disaster recovery": "incarnation history_gaps backup_position restore_unacknowledged_by",
 }
 """The fields that are not tables of resources."""

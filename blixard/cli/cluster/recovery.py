@@ -13,7 +13,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
 from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
-from blixard.model.restore_pause import RestorePause
+from blixard.model.restore_pause import RecoveryPlan, RestorePause
 
 _PAUSED_WORK = "backup schedules, off-site copies, pruning and cleanup"
 
@@ -109,10 +109,6 @@ async def restore_vms(
     from blixard.cli.cluster.recovery_run import SiteRecovery  # noqa: PLC0415 - slow to import
 
     client = session.client
-    if (current := await client.restore_pause()) is None:
-        message = "the cluster is not paused: run 'blixard cluster recovery pause' first"
-        raise BlixardError(Code.FAILED_PRECONDITION, message)
-    changed = await client.declare_lost(hosts_are_off=hosts_are_off, pools=lost_pools or ())
     recovery = SiteRecovery(
         client,
         hosts_are_off=hosts_are_off,
@@ -121,6 +117,8 @@ async def restore_vms(
         timeout_seconds=timeout_seconds or 300,
         report=session.print_status,
     )
+    current = await recovery.wait_for_catch_up()
+    changed = await client.declare_lost(hosts_are_off=hosts_are_off, pools=lost_pools or ())
     results = await recovery.run(set(current.running_vms if start else ()), add or ())
     failed = {
         vm.name: CommandError(BlixardError(Code.FAILED_PRECONDITION, vm.error), "")
@@ -137,17 +135,18 @@ async def restore_vms(
 
 @command("cluster recovery status")
 async def status(session: Session) -> None:
-    """Show whether the cluster is paused, or is a rehearsal.
+    """Show the pause, and what the catch-up has found.
 
     Examples:
         blixard cluster recovery status
     """
     current = await session.client.restore_pause()
+    found = await session.client.recovery_plan()
     cluster, volumes = await session.client.status(), await session.client.volumes()
     is_empty = len(cluster.nodes) <= 1 and not (cluster.vms or cluster.images or volumes)
     session.show(
-        {"cluster_id": cluster.cluster_id, "is_empty": is_empty, "pause": current},
-        lambda: f"{_describe(current)}\n",
+        {"cluster_id": cluster.cluster_id, "is_empty": is_empty, "pause": current, "plan": found},
+        lambda: f"{_describe(current)}\n{_describe_plan(found, with_deletions=bool(current))}",
     )
 
 
@@ -165,17 +164,37 @@ async def pause(session: Session) -> None:
 
 
 @command("cluster recovery resume")
-async def resume(session: Session) -> None:
+async def resume(
+    session: Session,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan.")] = False,
+) -> None:
     """Resume backups and cleanup after a state restore.
 
     Check the data of the VMs first. Overdue backups start at once, and the retention rules then
-    delete older backups.
+    delete older backups. Undecided data, and the data of awaited nodes, is kept.
 
     Examples:
+        blixard cluster recovery resume --dry-run
         blixard cluster recovery resume
     """
-    reply = await session.client.set_restore_pause(paused=False)
-    session.show_result(reply, _describe(reply.pause))
+    reply = await session.client.set_restore_pause(paused=False, dry_run=dry_run)
+    result = f"{_PAUSED_WORK} would resume" if dry_run and reply.changed else _describe(reply.pause)
+    text = _describe_plan(reply.plan or RecoveryPlan(), with_deletions=reply.changed)
+    session.show(reply, lambda: f"{text}{result}\n")
+
+
+def _describe_plan(found: RecoveryPlan, *, with_deletions: bool) -> str:
+    awaited = [f"node {name}" for name in found.awaited_nodes]
+    awaited += (f"pool {name}" for name in found.awaited_pools)
+    sections = {
+        "taken from data that is newer than the state": found.changes,
+        "not compared with the state yet, and left untouched": awaited,
+        "kept until you decide": found.undecided,
+        "deleted when the pause ends": found.deletions if with_deletions else (),
+    }
+    return "".join(
+        "\n  ".join((f"{title}:", *lines)) + "\n" for title, lines in sections.items() if lines
+    )
 
 
 def _describe(current: RestorePause | None) -> str:

@@ -1,7 +1,6 @@
 """Brings the VMs back for ``blixard cluster recovery restore-vms``.
 
-Each step is derived from the VM's current status, so an interrupted run needs no record of its
-progress. Only a disk that its node has reported as lost is replaced.
+`blixard.scheduler.recovery.vm_steps` decides, and this module makes the calls.
 """
 
 from __future__ import annotations
@@ -16,9 +15,10 @@ from blixard.cli.cluster.recovery_start_order import start_in_order
 from blixard.client import AsyncClient
 from blixard.model.errors import BlixardError, Code
 from blixard.model.recovery_point import PointKind, RecoveryPoint, describe_point
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
-from blixard.model.restore_pause import is_legacy_unexamined
+from blixard.model.requests import ListRecoveryPointsReply
+from blixard.model.restore_pause import RestorePause
 from blixard.model.vm import Power, Vm, VmSpec, VmState, WaitCondition
+from blixard.scheduler.recovery import vm_steps
 
 POLL_SECONDS = 0.5
 COPY_POLL_SECONDS = 2.0
@@ -52,20 +52,29 @@ class SiteRecovery:
         timeout_seconds: float,
         report: Callable[[str], None],
     ) -> None:
-        self._client, self._hosts_are_off, self._report = client, hosts_are_off, report
+        self._client, self._report = client, report
         self._timeout_seconds = timeout_seconds
         # One deadline for all VMs, because a lost pool would otherwise cost a timeout for each.
         self._examination_deadline = asyncio.get_running_loop().time() + timeout_seconds
         self._slots = asyncio.Semaphore(at_once)
         self._image_locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._results: dict[str, VmResult] = {}
-        self._members: set[str] = set()
-        self._level = 0
+        self._site = vm_steps.Site(hosts_are_off=hosts_are_off)
         self._to_add: Collection[str] = ()
-        self._recorded_uuids: set[str] = set()
         self._is_live = live
         self._live_vms: set[str] = set()
         self._all_started = asyncio.Event()
+
+    async def wait_for_catch_up(self) -> RestorePause:
+        """Return the pause once the reachable nodes have brought the records up to date."""
+        while (plan := await self._client.recovery_plan()).is_catching_up:
+            if asyncio.get_running_loop().time() >= self._examination_deadline:
+                raise _error("nodes are still catching up: see 'blixard cluster recovery status'")
+            await asyncio.sleep(POLL_SECONDS)
+        self._site = self._site._replace(awaited_nodes=plan.awaited_nodes)
+        if (pause := await self._client.restore_pause()) is None:
+            raise _error("the cluster is not paused: run 'blixard cluster recovery pause' first")
+        return pause
 
     async def run(self, to_start: Collection[str], to_add: Sequence[str]) -> list[VmResult]:
         """Restore all VMs, and start those whose UUID is in `to_start`, in their start order.
@@ -73,9 +82,12 @@ class SiteRecovery:
         :param to_add: the names of VMs that have backups, and may have no record.
         """
         cluster = await self._client.members()
-        self._members, self._level = {member.name for member in cluster.members}, cluster.level
-        listed = await self._client.list_vms()
-        self._to_add, self._recorded_uuids = set(to_add), {vm.uuid for vm in listed}
+        listed, self._to_add = await self._client.list_vms(), set(to_add)
+        self._site = self._site._replace(
+            level=cluster.level,
+            members={member.name for member in cluster.members},
+            recorded={vm.uuid for vm in listed},
+        )
         vms = [vm for vm in listed if not vm.drill and vm.status.state is not VmState.DELETING]
         vms.sort(key=lambda vm: vm.spec.autostart_order)
         steps = {vm.spec.name: self._restore for vm in vms}
@@ -113,8 +125,9 @@ class SiteRecovery:
         if self._results[name].error:
             return 0
         try:
-            if (await self._client.vm(name)).status.state in {VmState.RUNNING, VmState.PAUSED}:
+            if vm_steps.is_on(await self._client.vm(name)):
                 return 0
+            vm_steps.require_all_copies_known(self._site, name)
             vm = await self._client.start_vm(name)
             await self._wait(name, WaitCondition.RUNNING)
         except BlixardError as error:
@@ -156,14 +169,12 @@ class SiteRecovery:
 
     async def _restore(self, name: str) -> None:
         vm = await self._client.vm(name)
-        if vm.node not in self._members:
-            if not self._hosts_are_off:
-                raise _error(f"node {vm.node} has not joined: join it, or use --hosts-are-off")
+        if vm_steps.needs_failover(self._site, vm):
             await self._checked_points(name, needs_all=name in self._to_add)
             await self._client.recover_vm(name, from_node=vm.node, host_is_off=True)
             self._record(name, "failed over to a surviving replica")
-        elif _has_lost_disks(vm := await self._examined(name)):
-            await self._replace_lost_disks(vm, await self._best_point(name))
+        elif steps := vm_steps.disk_steps(vm := await self._examined(name)):
+            await self._replace_lost_disks(vm, steps, await self._best_point(name))
         else:  # The disks of a deleted VM survive until its retention ends.
             await self._checked_points(name, needs_all=name in self._to_add)
         await self._finish(name)
@@ -173,67 +184,39 @@ class SiteRecovery:
         loop = asyncio.get_running_loop()
         while True:
             vm = await self._client.vm(name)
-            if not (obstacle := await self._obstacle(vm)):
+            volumes = [await self._client.volume(disk.volume) for disk in vm.spec.disks]
+            pools = await self._client.pools()
+            if not (obstacle := vm_steps.obstacle(self._site, vm, volumes, pools)):
                 return vm
             if loop.time() >= self._examination_deadline:
                 raise _error(obstacle)
             await asyncio.sleep(POLL_SECONDS)
 
-    async def _obstacle(self, vm: Vm) -> str:
-        volumes = [await self._client.volume(disk.volume) for disk in vm.spec.disks]
-        used = {vm.spec.pool, *(volume.pool for volume in volumes)}
-        for pool in await self._client.pools():
-            name = pool.spec.name
-            problem = next((node.problem for node in pool.nodes if node.node == vm.node), "")
-            if name in used and problem:
-                return (
-                    f"pool {name} is not available on node {vm.node}: {problem}. If the pool is "
-                    f"lost, use --lost-pool {name}"
-                )
-        is_stale = vm.status.unexamined or (
-            self._level < REPORT_CAUSES_LEVEL and is_legacy_unexamined(vm.status.message, vm.node)
-        )
-        return vm.status.message if is_stale else ""
-
-    async def _checked_points(self, name: str, *, needs_all: bool) -> Sequence[RecoveryPoint]:
-        """Return a VM's recovery points, or fail if its name has passed to a newer VM."""
+    async def _checked_points(self, name: str, *, needs_all: bool) -> ListRecoveryPointsReply:
         timeout = SEARCH_SECONDS if needs_all else 0
         found = await self._client.list_recovery_points(name, timeout_seconds=timeout)
-        if uuid := found.successor_uuid:
-            option = "" if uuid in self._recorded_uuids else f" with --add {name}"
-            raise _error(
-                f"VM {name} was deleted or renamed after the state backup, and VM {uuid} took its "
-                f"name. If it was renamed, run 'blixard vm rename {name} NEW_NAME'. Only if it was "
-                f"deleted, run 'blixard vm delete {name}', which removes a surviving disk but no "
-                f"backup. Then run the recovery again{option}"
-            )
-        if needs_all and found.slow_stores:
-            raise _error(f"{found.slow_stores[0]} did not answer, and may have a newer backup")
-        return found.points
+        vm_steps.check_points(self._site, name, found, needs_all=needs_all)
+        return found
 
     async def _best_point(self, name: str, *, backups_only: bool = False) -> RecoveryPoint:
-        # The state may list old disks that were lost with their hosts, and nothing examines them.
-        kinds = {PointKind.BACKUP, PointKind.OFFSITE_BACKUP}
-        if not backups_only:
-            kinds.add(PointKind.REPLICA)
-        for point in await self._checked_points(name, needs_all=True):
-            if point.is_usable and point.kind in kinds:
-                return point
-        raise _error(f"no good backup was found: see 'blixard vm recovery-points {name}'")
+        vm_steps.require_all_copies_known(self._site, name)
+        found = await self._checked_points(name, needs_all=True)
+        return vm_steps.best_point(name, found, backups_only=backups_only)
 
-    async def _replace_lost_disks(self, vm: Vm, point: RecoveryPoint) -> None:
-        name, status, source = vm.spec.name, vm.status, describe_point(point)
+    async def _replace_lost_disks(
+        self, vm: Vm, steps: vm_steps.DiskSteps, point: RecoveryPoint
+    ) -> None:
+        name, source = vm.spec.name, describe_point(point)
         if point.kind is PointKind.REPLICA:
             await self._client.recover_vm(name, point.node)
             self._record(name, f"failed over to {source}")
             return
-        has_survivors = not status.root_disk_lost or len(status.lost_volumes) < len(vm.spec.disks)
-        for volume in status.lost_volumes if has_survivors else ():
+        for volume in steps.volumes:
             await self._restore_disk(vm, point, volume, volume)
             self._record(name, f"restored volume {volume} from {source}")
-        if status.root_disk_lost:
-            is_live = await self._replace_vm(name, point, keep_volumes=has_survivors)
-            disks = "the root disk" if has_survivors else "all disks"
+        if steps.replaces_vm:
+            is_live = await self._replace_vm(name, point, keep_volumes=steps.keeps_volumes)
+            disks = "the root disk" if steps.keeps_volumes else "all disks"
             self._record(name, f"{'restoring' if is_live else 'restored'} {disks} from {source}")
 
     async def _replace_vm(self, name: str, point: RecoveryPoint, *, keep_volumes: bool) -> bool:
@@ -270,9 +253,7 @@ class SiteRecovery:
             if disc and await self._is_image_lost(disc):
                 await self._client.update_vm(VmSpec(name=name), update_mask=[drive])
                 self._record(name, f"ejected the lost image {disc}")
-        pools = (pool.spec for pool in await self._client.pools())
-        is_overlay = all(pool.capabilities.files for pool in pools if pool.name == vm.spec.pool)
-        if vm.image and is_overlay and not vm.status.live_copy:  # That copy brings the image.
+        if vm_steps.needs_base_image(vm, await self._client.pools()):
             async with self._image_locks[vm.image]:
                 await self._restore_base_image(vm)
         if (await self._client.vm(name)).status.state is VmState.CREATING:
@@ -284,11 +265,7 @@ class SiteRecovery:
             await self._wait(name, WaitCondition.DEFINED)
 
     async def _is_image_lost(self, key: str) -> bool:
-        return not any(
-            self._members.intersection(image.holders).difference(image.damaged_on)
-            for image in await self._client.images()
-            if f"{image.name}:{image.version}" == key
-        )
+        return vm_steps.is_image_lost(self._site, key, await self._client.images())
 
     async def _restore_base_image(self, vm: Vm) -> None:
         """Get back the image on which a surviving root disk is an overlay.
@@ -306,10 +283,6 @@ class SiteRecovery:
 
     async def _has_volume(self, name: str) -> bool:
         return any(volume.name == name for volume in await self._client.volumes())
-
-
-def _has_lost_disks(vm: Vm) -> bool:
-    return vm.status.root_disk_lost or bool(vm.status.lost_volumes)
 
 
 def _error(message: str) -> BlixardError:

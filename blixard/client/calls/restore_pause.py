@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from blixard.client.calls.base import Calls
 from blixard.model import requests as r
-from blixard.model.restore_pause import RestorePause
+from blixard.model.restore_pause import RecoveryPlan, RestorePause
 
 
 class RestorePauseCalls(Calls):
@@ -15,6 +15,11 @@ class RestorePauseCalls(Calls):
     async def restore_pause(self) -> RestorePause | None:
         """Return the pause after a state restore, or None if the cluster is not paused."""
         return (await self._unary(r.GetRestorePauseRequest(), r.RestorePauseReply)).pause
+
+    async def recovery_plan(self) -> RecoveryPlan:
+        """Return how far the state has caught up with the data, and what a resume would delete."""
+        reply = await self._unary(r.GetRestorePauseRequest(), r.RestorePauseReply)
+        return reply.plan or RecoveryPlan()
 
     async def set_restore_pause(
         self, *, paused: bool, dry_run: bool = False

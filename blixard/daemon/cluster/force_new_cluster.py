@@ -44,6 +44,7 @@ from blixard.state.nodes import force_new_cluster
 from blixard.state.nodes.incarnations import next_incarnation
 from blixard.state.nodes.state_backup import HEADER, unpack
 from blixard.state.nodes.state_restore import restored
+from blixard.state.recovery.progress import begin_catch_up
 
 MIB = 1024**2
 
@@ -247,6 +248,8 @@ def _prepare(
     # different incarnations and so refuse each other's connections.
     known = max(identity.incarnation, state.incarnation, state.backup_position.incarnation)
     incarnation = next_incarnation(known, now_ms)
+    if not state.is_rehearsal:
+        state = begin_catch_up(state, state.backup_position)
     state = with_gap(state, state.backup_position, incarnation)
     return PreparedRecovery(
         data_dir=Path(settings.node.data_dir),

@@ -44,6 +44,7 @@ from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.recovery.catch_up_loop import CatchUpLoop
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
@@ -232,6 +233,7 @@ class VmLoops:
             ),
             on_failure=on_failure,
         )
+        self.catch_up = CatchUpLoop(ports, self._start_after_catch_up, on_failure=on_failure)
         self.guest_ports = GuestPorts(
             hypervisor=backend,
             migrations=self._migrations,
@@ -248,6 +250,11 @@ class VmLoops:
     def start(self) -> None:
         """Start the loops."""
         self._permits.open()
+        self._pools.start()
+        self._disk_space.start()
+        self.catch_up.start()
+
+    def _start_after_catch_up(self) -> None:
         self._networks.start()
         self._security_groups.start()
         self._streams.start()
@@ -255,9 +262,7 @@ class VmLoops:
         self._autostart.start()
         self._no_quorum_starter.start()
         self._old_disks.start()
-        self._pools.start()
         self._volumes.start()
-        self._disk_space.start()
         self._nat.start()
         self._replication_target.start()
 
@@ -288,6 +293,7 @@ class VmLoops:
 
     async def stop_reconciling(self) -> None:
         """Stop the loops that start, resume or report guests. Replication and streaming go on."""
+        await self.catch_up.close()
         loops = (
             self._autostart,
             self._vms,
@@ -329,6 +335,7 @@ class VmLoops:
                 *vm_loops,
                 self._replication_target,
                 self._replication_source,
+                self.catch_up,
             ):
                 stack.push_async_callback(loop.close)
 

@@ -51,6 +51,8 @@ from blixard.model.replicated import (
 )
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.backup_transfers import BackupTransfer
+from blixard.model.replicated.catch_up import CatchUp, FinishScan
+from blixard.model.replicated.descriptions import stored_description
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.firmware_state import ReportFirmwareState
@@ -699,6 +701,8 @@ Body = (
     | PrepareRestoredState
     | AcknowledgeRestore
     | RaiseIncarnation
+    | CatchUp
+    | FinishScan
     | deleted_vms.SetVmRetention
     | deleted_vms.RetainVm
     | deleted_vms.UndeleteVm
@@ -883,6 +887,9 @@ def encode(command: Command) -> bytes:
         command = replace(command, body=replace(body, vm=stored(body.vm)))
     elif isinstance(body, ChangeVm):
         command = replace(command, body=replace(body, spec=stored_spec(body.spec)))
+    elif isinstance(body, CatchUp):
+        description = stored_description(body.description)
+        command = replace(command, body=replace(body, description=description))
     elif isinstance(body, SetImageRules):
         command = replace(command, body=replace(body, rules=stored_rules(body.rules)))
     elif isinstance(body, SetPlacementRules):

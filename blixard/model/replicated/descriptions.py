@@ -122,11 +122,16 @@ class FoundData(Value, frozen=True):
     description: Description | None = None
 
 
-def encode(description: Description) -> bytes:
-    """Return the stored form, which is JSON so that an operator can read it."""
+def stored_description(description: Description) -> Description:
+    """Return the description with its VM's spec in stored form. Use it only for encoding."""
     vm, deleted = description.vm, description.deleted
     deleted = deleted and replace(deleted, vm=stored(deleted.vm))
-    return msgspec.json.encode(replace(description, vm=vm and stored(vm), deleted=deleted))
+    return replace(description, vm=vm and stored(vm), deleted=deleted)
+
+
+def encode(description: Description) -> bytes:
+    """Return the stored form, which is JSON so that an operator can read it."""
+    return msgspec.json.encode(stored_description(description))
 
 
 def decode(content: bytes) -> Description | None:

@@ -24,7 +24,8 @@ class ListRecoveryPointsReply(Value, frozen=True):
     not answer completely in time. `warnings` gives the reasons.
 
     During the pause after a state restore, `successor_uuid` identifies another VM that has been
-    backed up under this VM's name since the state backup.
+    backed up under this VM's name since the state backup. `survivor` says how to get back a lost
+    disk that a node has seen elsewhere, and that may be newer than all `points`.
     """
 
     points: tuple[RecoveryPoint, ...] = ()
@@ -32,3 +33,4 @@ class ListRecoveryPointsReply(Value, frozen=True):
     unread_stores: tuple[str, ...] = ()
     slow_stores: tuple[str, ...] = ()
     successor_uuid: str = ""
+    survivor: str = ""

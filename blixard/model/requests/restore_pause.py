@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.restore_pause import RestorePause
+from blixard.model.restore_pause import RecoveryPlan, RestorePause
 
 
 class GetRestorePauseRequest(Value, frozen=True):
@@ -22,6 +22,7 @@ class RestorePauseReply(Value, frozen=True):
 
     pause: RestorePause | None = None
     changed: bool = False
+    plan: RecoveryPlan | None = None
 
 
 class DeclareLostRequest(Value, frozen=True):

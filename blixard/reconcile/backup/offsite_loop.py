@@ -73,7 +73,7 @@ class OffsiteLoop:
     async def _watch_state(self) -> None:
         state = self._ports.state
         async for _ in self._ports.watch(
-            lambda: (state().offsite_copies, state().nodes, state().restore_pause)
+            lambda: (state().offsite_copies, state().nodes, state().restore_pause, state().catch_up)
         ):
             self._wakeup.set()
 

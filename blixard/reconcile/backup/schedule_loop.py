@@ -115,7 +115,7 @@ class ScheduleLoop:
 
     async def _watch_state(self) -> None:
         state = self._ports.state
-        inputs = attrgetter("schedules", "runs", "vms", "restore_pause")
+        inputs = attrgetter("schedules", "runs", "vms", "restore_pause", "catch_up")
         async for _ in self._ports.watch(lambda: inputs(state()) if state().schedules else ()):
             if state().schedules:
                 self._wakeup.set()

@@ -47,6 +47,7 @@ from blixard.reconcile.host.device_loop import report_devices
 from blixard.reconcile.host.power_progress import POLL_SECONDS
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.placement.cordons import cordon_message
+from blixard.state.recovery.progress import may_lack_newer_copies
 
 _log = structlog.get_logger(__name__)
 
@@ -186,6 +187,8 @@ class AutostartLoop:
         On a cordoned node, a VM is started only if a start was already pending before the boot.
         That start must complete, because draining the node waits for pending power requests.
         """
+        if may_lack_newer_copies(self._ports.state()):
+            return boot
         while True:
             vms = self._vms(boot.due).values()
             candidates = [

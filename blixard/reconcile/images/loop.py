@@ -289,4 +289,5 @@ def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
         state.pools,
         state.level,
         state.restore_pause,
+        state.catch_up,
     )

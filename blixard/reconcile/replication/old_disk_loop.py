@@ -85,7 +85,8 @@ class OldDiskLoop:
             return None
         member = state.members.get(old_disk.node)
         predates_join = member is not None and old_disk.at_ms < member.joined_at_ms
-        may_be_gone = predates_join and key not in self._found_after_join
+        is_restored = key in state.record_origins
+        may_be_gone = (predates_join or is_restored) and key not in self._found_after_join
         return old_disk if old_disk.awaited or old_disk.deleting or may_be_gone else None
 
     async def _reconcile(self, key: str) -> None:

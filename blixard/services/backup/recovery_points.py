@@ -74,13 +74,14 @@ async def list_recovery_points(
             "the backups of another VM or cluster are not listed: see 'blixard vm backup list "
             f"{request.name}'"
         )
-    if vm is not None and lost_disks(vm) and (advice := await _find_survivor(node_ctx, vm)):
+    if advice := await _find_survivor(node_ctx, vm) if vm and lost_disks(vm) else "":
         warnings.append(f"the list may lack the newest copy: {advice}")
     if vm is not None and lost_firmware(vm) and not lost_disks(vm):
         warnings.append(
             f"'{restore_command(vm)}' restores the lost firmware state, and keeps the disks"
         )
     reply = ranked_reply(node_ctx, vm, found._replace(backups=allowed), warnings)
+    reply = replace(reply, survivor=advice)
     successor = None if vm is None else successor_backup(node_ctx.state, vm, visible)
     if successor is None or not _allowed_backups(ctx, vm, [successor]):
         return reply

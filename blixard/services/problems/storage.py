@@ -150,6 +150,10 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
             summary = f"split brain: VM {disk.name} kept running on {disk.node} after its failover"
             detail = f"old disk {disk.id} has writes that the VM lacks"
+        elif disk.origin and disk.origin.is_diverged:
+            kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
+            summary = f"two copies of VM {disk.name} have diverged in a recovery"
+            detail = f"old disk {disk.id} on {disk.node} may have writes that the VM lacks"
         elif not (disk.awaited or disk.deleting):
             kind, severity = ProblemKind.OLD_DISK, Severity.INFO
             summary = f"a failover left an old disk of VM {disk.name} on {disk.node}"

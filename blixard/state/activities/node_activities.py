@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from blixard.model.ha import LeaseState
+from blixard.model.replicated.catch_up import CATCH_UP_LEVEL
 from blixard.state.activities.admissions import NODE_ADMISSIONS
 from blixard.state.activities.kinds import NodeAction, NodeActivity
 from blixard.state.cluster import ClusterState
+from blixard.state.recovery.progress import needs_scan
 
 _OBSTACLES = {
     action: row.refusing(NodeActivity) + row.waits for action, row in NODE_ADMISSIONS.items()
@@ -51,10 +53,16 @@ def _cordon_message(state: ClusterState, node: str, vm_name: str) -> str:
     )
 
 
+def _recovery_message(state: ClusterState, node: str) -> str:
+    """A host that returns after the end of the pause is paused until it has caught up."""
+    if state.restore_pause:
+        return "the cluster is paused after a state restore"
+    is_awaited = state.level >= CATCH_UP_LEVEL and needs_scan(state, node)
+    return f"node {node} has yet to compare its data with the recovered state" * is_awaited
+
+
 _MESSAGES: Mapping[NodeActivity, Callable[[ClusterState, str, str], str]] = {
     NodeActivity.CORDON: _cordon_message,
     NodeActivity.HOST_SHUTDOWN: lambda state, node, _: shutdown_reason(state, node),
-    NodeActivity.RECOVERY_PAUSE: lambda state, node, _: (
-        "the cluster is paused after a state restore" if state.restore_pause else ""
-    ),
+    NodeActivity.RECOVERY_PAUSE: lambda state, node, _: _recovery_message(state, node),
 }

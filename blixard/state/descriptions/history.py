@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, Description
 from blixard.state.cluster import ClusterState
+from blixard.state.recovery.progress import is_settled, is_undecided
 
 
 def is_in_history(state: ClusterState, version: DataVersion) -> bool:
@@ -23,7 +24,8 @@ def is_newer(state: ClusterState, description: Description, position: DataVersio
     return (
         description.cluster_id != state.cluster_id
         or description.version > position
-        or not is_in_history(state, description.version)
+        or not (is_in_history(state, description.version) or is_settled(state, description))
+        or is_undecided(state, description)
     )
 
 

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.operation import MigrationWay
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.catch_up import CatchUp
 from blixard.model.replicated.devices import PutDeviceClass, ReleasingDevices, ReportDevices
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, PowerAction
@@ -38,7 +39,8 @@ def update(before: ClusterState, after: ClusterState, command: c.Command) -> Clu
     :raises Refused: if the command asks for devices that the VM cannot have.
     """
     uuids = _affected_vms(before, after, command)
-    for uuid in uuids:
+    # A described record names the devices that its running guest really has.
+    for uuid in () if isinstance(command.body, CatchUp) else uuids:
         after = _with_previous_holdings(after, after.vms[uuid], before.vms.get(uuid))
     for uuid in uuids:
         old = before.vms.get(uuid)

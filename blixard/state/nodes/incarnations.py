@@ -13,6 +13,7 @@ from blixard.state.descriptions.history import with_gap
 from blixard.state.ha.arming import after_disaster_recovery
 from blixard.state.nodes.restore_pause import new_pause
 from blixard.state.nodes.state_restore import restored
+from blixard.state.recovery.progress import begin_catch_up
 
 
 def next_incarnation(known: int, now_ms: int) -> int:
@@ -35,7 +36,7 @@ def prepare_restored_state(
     if command.proposer in state.restore_unacknowledged_by:
         return state, ""
     state = replace(
-        after_disaster_recovery(restored(state)),
+        begin_catch_up(after_disaster_recovery(restored(state)), body.position),
         enrolments=HashTrieMap(),
         restore_unacknowledged_by=tuple(sorted(state.members)),
     )

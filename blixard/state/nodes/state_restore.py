@@ -16,6 +16,7 @@ from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import VmRecord
 from blixard.model.restore_pause import NOT_EXAMINED, RESTORE_PAUSE_LEVEL
 from blixard.model.vm import VmState
+from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import with_level
 from blixard.state.nodes.force_new_cluster import revoke_all_tokens
@@ -55,14 +56,7 @@ def _without_pending_work(state: ClusterState) -> ClusterState:
     The cluster has probably finished that work since. Repeating a revert or a clone would overwrite
     newer data, and rolling back a migration or a disk move would delete the only copy of a disk.
     """
-    volumes = {
-        name: replace(
-            volume,
-            pool=volume.location.pool or UNSET,
-            file_location=volume.file_location and _at_rest(volume.location),
-        )
-        for name, volume in state.volumes.items()
-    }
+    volumes = {name: volume_without_work(volume) for name, volume in state.volumes.items()}
     cordons = {node: replace(cordon, operation=UNSET) for node, cordon in state.cordons.items()}
     # An off-site copy takes its state backup during a run, which must not count as failed.
     copies = {
@@ -80,6 +74,12 @@ def _without_pending_work(state: ClusterState) -> ClusterState:
     return vm_table.with_all_vms(state, [_settled(vm, state.level) for vm in state.vms.values()])
 
 
+def volume_without_work(volume: VolumeRecord) -> VolumeRecord:
+    """Return the volume without its pending move."""
+    location = volume.file_location and _at_rest(volume.location)
+    return replace(volume, pool=volume.location.pool or UNSET, file_location=location)
+
+
 def _at_rest(location: DiskLocation) -> DiskLocation:
     return replace(location, target=None, obsolete=None)
 
@@ -91,11 +91,15 @@ def _settled(vm: VmRecord, level: int) -> VmRecord:
         vm = replace(vm, unexamined=level >= REPORT_CAUSES_LEVEL or UNSET)
     if vm.location.is_shared:
         vm = replace(vm, epoch=vm.permit_epoch + EPOCH_MARGIN, recovery=UNSET)
+    return vm_without_work(replace(vm, report=report))
+
+
+def vm_without_work(vm: VmRecord) -> VmRecord:
+    """Return the VM without the pending work that would overwrite or delete disks."""
     return replace(
         vm,
         spec=replace(vm.spec, pool=vm.location.pool),
         root_location=vm.root_location and _at_rest(vm.location),
-        report=report,
         action=UNSET,
         revert=UNSET,
         moving=UNSET,

@@ -1,0 +1,1 @@
+"""The decisions after a state restore. Start with `catch_up`."""

@@ -1,0 +1,61 @@
+"""Summarizes a recovery for the operator who is about to resume the cluster. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from blixard.model.restore_pause import RecoveryPlan
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
+from blixard.state.pools.disks import NOT_EXAMINED, problem_on
+from blixard.state.recovery.progress import awaited_nodes, needs_scan
+from blixard.state.vm.lost_disks import lost_disks
+
+
+def recovery_plan(state: ClusterState, now_ms: int) -> RecoveryPlan:
+    """Return what the catch-up has done and still awaits, and what the end of the pause deletes."""
+    present = [n for n in state.nodes if n in state.members and not unreachable_since(state, n)]
+    nodes = awaited_nodes(state)
+    pools = [
+        (name, problem_on(pool, node))
+        for name, pool in state.pools.items()
+        for node in present
+        if pool.spec.includes(node) and needs_scan(state, node, name)
+    ]
+    return RecoveryPlan(
+        is_catching_up=any(node in present for node in nodes)
+        or any(problem in {"", NOT_EXAMINED} for _, problem in pools),
+        awaited_nodes=tuple(nodes),
+        awaited_pools=tuple(sorted({name for name, _ in pools})),
+        changes=tuple(sorted(filter(None, (o.change for o in state.record_origins.values())))),
+        undecided=tuple(sorted(_undecided(state))),
+        deletions=tuple(sorted(_deletions(state, now_ms))),
+    )
+
+
+def _undecided(state: ClusterState) -> Iterator[str]:
+    for data in state.catch_up.undecided if state.catch_up else ():
+        if data.node in state.nodes and data.ref.pool in {"", *state.pools}:
+            yield f"{data.node}: {data.reason}"
+    for old in state.old_disks.values():
+        if old.origin and old.origin.is_diverged and not old.deleting:
+            yield f"{old.node}: old disk {old.id} may have writes that VM {old.name} lacks"
+    missing = "lost, or deleted after the state backup"
+    for vm in state.vms.values():
+        if lost_disks(vm):
+            yield f"{vm.node}: disks of VM {vm.name} were {missing}"
+    for volume in state.volumes.values():
+        if volume.report.lost and state.vm_by_volume(volume.name) is None:
+            yield f"{volume.node}: volume {volume.name} was {missing}"
+
+
+def _deletions(state: ClusterState, now_ms: int) -> Iterator[str]:
+    for deleted in state.deleted_vms.values():
+        if deleted.expires_at_ms <= now_ms and not needs_scan(state, deleted.vm.node):
+            yield f"the deleted VM {deleted.vm.name} on {deleted.vm.node}, which has expired"
+    for old in state.old_disks.values():
+        if old.deleting:
+            yield f"old disk {old.id} of VM {old.name} on {old.node}, as requested"
+    for name, schedule in state.schedules.items():
+        if not schedule.spec.paused:
+            yield f"the backups that the retention of schedule {name} no longer keeps"
