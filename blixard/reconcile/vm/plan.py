@@ -125,6 +125,16 @@ def plan_step(
     return planned
 
 
+def is_guest_newer(record: VmRecord, observed: Observation) -> bool:
+    """Return whether a guest has settings that a recovered record lacks, and no request is due.
+
+    That happens if the VM has no description. Applying the record could unplug newer volumes.
+    """
+    has_request = record.deleting or record.live_change or record.restoring or record.recovering
+    is_newer = not is_off(observed) and observed.revision > record.config_revision
+    return is_newer and record.settled and not has_request
+
+
 def _is_stopping(record: VmRecord, planned: PlannedStep) -> bool:
     """Return whether the guest is being stopped.
 

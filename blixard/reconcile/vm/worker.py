@@ -41,6 +41,7 @@ from blixard.reconcile.vm.plan import (
     has_power_mismatch,
     is_disk_too_small,
     is_forced_off,
+    is_guest_newer,
     is_off,
     is_update_due,
     observation_report,
@@ -69,6 +70,10 @@ _log = structlog.get_logger(__name__)
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
 
+
+NEWER_GUEST_MESSAGE = (
+    "the guest's definition is newer than its record, and stays until the VM is changed or stopped"
+)
 
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}
 _STEPS_REPORTING_LAYOUT = {Step.NOTHING, Step.UPDATE, Step.RELEASE}
@@ -255,6 +260,11 @@ class VmWorker:
             await report_layout(self._ports, record, observed)
             await self._report_after_failure(record, observed)
             await live_changes.report_result(self._ports, record, observed, self._failure)
+            return NextRound()
+        if observed and self._ports.state().catch_up and is_guest_newer(record, observed):
+            await self._snapshots.fail_pending(record, observed)
+            report = observation_report(record, observed, done=True)
+            await self._reporter.report(record, replace(report, message=NEWER_GUEST_MESSAGE))
             return NextRound()
         planned = plan_revert(record, observed)
         planned = planned or plan_step(record, observed, self._steps.stopping, time.monotonic())
