@@ -93,7 +93,7 @@ class Operator:
     async def fail_over(self, name: str) -> None:
         node = self.cluster.vm(name).node
         await self.cluster.lose(node)
-        await self.cluster.run(f"vm recover {name} --from {node} --host-is-off --yes")
+        await self.cluster.run(f"vm recover {name} --from {node} --host-is-off")
         await self.cluster.bring_back(node)
 
     async def return_to_old_disk(self, name: str) -> None:
@@ -171,7 +171,7 @@ async def check_table(restore: RaftRestore, patch: pytest.MonkeyPatch) -> None:
     # No data tells of a purge, so the VM is back without disks, and its successor has the name.
     (undecided,) = (await cluster.client.recovery_plan()).undecided
     assert f"VM recreated-{purged[:8]} were lost, or deleted" in undecided
-    await operator.run(f"recreated-{purged[:8]}", "vm delete @ --force --yes; vm purge @ --yes")
+    await cluster.run(f"vm delete recreated-{purged[:8]}")
     assert records(cluster.state) == expected
     assert await running_guests(cluster) == guests
     assert list(map(read_text, disk_files(cluster))) == texts

@@ -33,7 +33,7 @@ WITHOUT_STEP = {
     "the fake backend does not preserve a disk's bytes in an export or an adoption": (
         "ImportVm AdoptVm"
     ),
-    "the call needs a lost or restored state, or new addresses, which no step causes": (
+    "the call needs a lost site, undescribed data or new addresses, which no step causes": (
         "AdoptDisk DiscardForeignDomain DeclareLost LocateMember"
     ),
     "the call overrides the run permit, so a guest may then run twice": "StartVmAlone",

@@ -69,6 +69,8 @@ class World(SimulatedCluster):
         """The hosts that a fault keeps from working with the others."""
         self.standalone: list[SimulatedHost] = []
         """The hosts that run a cluster of their own, which the steps must not reach."""
+        self.recovering: list[object] = []
+        """The step that restores the state. Meanwhile, the requests of other steps fail."""
         self.watchers: list[Callable[[], None]] = []
         """Called after each command, and after each change of a guest's state."""
         self.exclusive: list[object] = []
@@ -134,6 +136,15 @@ class World(SimulatedCluster):
         if (key := (host.name, tenant)) not in self._clients:
             self._clients[key] = Client(wire=self.connect(host, self._tokens[tenant]), timeout=30)
         return self._clients[key]
+
+    def set_token(self, tenant: str, token: str) -> None:
+        """Replace a tenant's token for the steps that begin from now on."""
+        self._tokens[tenant] = token
+        self._clients = {key: client for key, client in self._clients.items() if key[1] != tenant}
+
+    def begin_log(self, state: ClusterState) -> None:
+        """Follow the new log of a restored state, whose indexes can repeat earlier ones."""
+        self.applied_index, self._state = 0, state
 
     async def keep_fault(self, seconds: float) -> None:
         """Return when a fault of this duration must end."""

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.catch_up import CatchUp
 from blixard.model.replicated.live_copy import CancelLiveCopy
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
@@ -57,6 +58,9 @@ class AcceptedLosses:
         self._versions.allow(key, {version, *self._reverts.get(vm, {}).get(key, ())})
 
     def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
+        if isinstance(command.body, CatchUp):
+            self._catch_up(before, after)
+            return
         for key in after.old_disks.keys() - before.old_disks.keys():
             if vm := before.vms.get(after.old_disks[key].vm):
                 self._saved[key] = self._since(before, vm, self._now())
@@ -85,6 +89,12 @@ class AcceptedLosses:
             self.destroyed.update(before.volumes[name].uuid for name in left_behind)
         elif earlier.restoring and not earlier.restoring.backup:  # a pending cancellation
             self.kept_stagings.append((earlier.node, earlier.restoring.id))
+    def _catch_up(self, before: ClusterState, after: ClusterState) -> None:
+        """A catch-up loses nothing. A copy that it sets aside can have any earlier data."""
+        for key in after.old_disks.keys() - before.old_disks.keys():
+            old = after.old_disks[key]
+            keys = {old.vm: "", **old.volumes}
+            self._saved.setdefault(key, {keys[k]: self._versions.since(k, 0) for k in keys})
 
     def _apply_request(self, body: c.Body, before: ClusterState, after: ClusterState) -> None:
         match body:

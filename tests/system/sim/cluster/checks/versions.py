@@ -57,6 +57,10 @@ class Versions:
         """Replace the versions that a disk may have."""
         self._history[key].append((self._now(), frozenset(versions)))
 
+    def allow_previous(self, key: str) -> None:
+        """Also allow the versions from before the latest request, which may be forgotten."""
+        self.allow(key, {version for _, earlier in self._history[key][-2:] for version in earlier})
+
     def since(self, key: str, time: float) -> set[int]:
         """Return the versions that a disk may have had at or after a time."""
         found: set[int] = set()

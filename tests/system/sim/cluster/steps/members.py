@@ -33,11 +33,16 @@ def replace_host(actor: Actor) -> None:
         _discard_restores(actor, host)
         for directory in (host.data_dir, *world.root.glob(f"{LOCAL_POOL}/*-{host.name}")):
             shutil.rmtree(directory)
-        with listed_in(world.standalone, host):
-            threads.run(host.start())
-            eventually(world, "a host cannot join", partial(_join, actor, host))
-            threads.run(host.restart_after_join())
+        join_again(actor, host)
         eventually(world, "a new node gets no vote", partial(_non_voters, actor))
+
+
+def join_again(actor: Actor, host: SimulatedHost) -> None:
+    """Start a host that has no log, and join it to the cluster."""
+    with listed_in(actor.world.standalone, host):
+        threads.run(host.start())
+        eventually(actor.world, "a host cannot join", partial(_join, actor, host))
+        threads.run(host.restart_after_join())
 
 
 def _discard_restores(actor: Actor, host: SimulatedHost) -> None:

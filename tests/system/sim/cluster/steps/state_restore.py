@@ -1,0 +1,127 @@
+"""Steps that back up the cluster state, and restore it after all daemons were killed at once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec.structs import replace
+
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError
+from blixard.model.vm import Power, VmSpec, VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.recovery.progress import awaited_nodes
+from tests.support.clusters.state_restore import forget_cluster, restore_log
+from tests.support.simulation import threads
+from tests.support.simulation.host import SimulatedHost
+from tests.system.sim.cluster.actor import Actor, listed_in, require, step
+from tests.system.sim.cluster.checks.catch_up import CatchUpCheck
+from tests.system.sim.cluster.checks.ending import eventually
+from tests.system.sim.cluster.steps.faults import victim
+from tests.system.sim.cluster.steps.members import join_again
+from tests.system.sim.cluster.world import TENANTS
+
+_BACKUP = "cluster.state"
+
+
+@step(0.5, essential=True)
+def back_up_state(actor: Actor) -> None:
+    require(not actor.world.faulty)
+    actor.admin.backup_state(actor.world.root / _BACKUP, overwrite=True)
+    actor.did("backs up the state")
+
+
+@step(0.6, essential=True)
+def restore_state(actor: Actor) -> None:
+    """The hosts return in a random order. Faults of the storage and the hypervisor continue."""
+    world = actor.world
+    require((world.root / _BACKUP).exists())
+    fault = "and all other hosts lose their logs"
+    with victim(actor, fault, is_only_fault=True) as host, listed_in(world.exclusive, actor):
+        eventually(world, "a fault never ends", partial(_obstacles, actor))
+        threads.wait(host.process.pause_after(1 + int(actor.random.random() ** 3 * 500)))
+        first, *others = hosts = actor.random.sample(list(world.hosts.values()), len(world.hosts))
+        for each in hosts:
+            each.kill()
+        check, actor.entry = CatchUpCheck(world), first
+        with listed_in(world.checks, check), listed_in(world.recovering, actor):
+            _restore(actor, first, others)
+            eventually(world, "the catch-up never ends", partial(_catching_up, actor))
+            check.verify()
+            eventually(world, "a recovery cannot be finished", partial(_finish, actor, check))
+
+
+def _obstacles(actor: Actor) -> Iterator[str]:
+    """A host cannot join with a full disk or a wrong clock."""
+    world = actor.world
+    yield from world.hosts.keys() & world.storage.full
+    yield from (name for name, offset in world.system.clock_offsets.items() if offset)
+
+
+def _restore(actor: Actor, first: SimulatedHost, others: list[SimulatedHost]) -> None:
+    world = actor.world
+    actor.did(f"restores the state on {first.name}")
+    world.begin_log(restore_log(first, world.root / _BACKUP))
+    threads.run(first.start())
+    for host in others:
+        threads.sleep(actor.random.choice((0, 0, 3)))
+        forget_cluster(host)
+        join_again(actor, host)
+
+
+def _catching_up(actor: Actor) -> Iterator[str]:
+    yield from awaited_nodes(actor.state)
+    yield from actor.admin.recovery_plan().awaited_pools
+    yield from actor.world.hosts.keys() - {m.name for m in actor.admin.members().members if m.votes}
+
+
+def _finish(actor: Actor, check: CatchUpCheck) -> Iterator[str]:
+    """Do the operator's part: repeat the deletions and settings that no data describes."""
+    admin, lost = actor.admin, check.lost
+    if not actor.state.restore_pause:
+        return
+    for name in actor.state.policies:
+        admin.delete_policy(name)
+    for name in actor.state.quotas:
+        admin.remove_quota(name)
+    for name in actor.state.cordons:
+        admin.uncordon_node(name)
+    rules = replace(actor.state.placement_rules, memory_per_mille=1000)
+    admin.set_placement_rules(rules, ["memory_per_mille"])
+    if pending := [*_repeat_deletions(actor, lost), *_start_guests(actor)]:
+        yield from pending
+        return
+    for name in TENANTS:
+        token_name = f"{name}{actor.random.randrange(10**9)}"
+        actor.world.set_token(name, admin.create_token(token_name, Role.OPERATOR, tenants=[name]))
+    admin.set_ha_armed(True)
+    admin.set_restore_pause(paused=False)
+
+
+def _repeat_deletions(actor: Actor, lost: ClusterState) -> Iterator[str]:
+    admin, state = actor.admin, actor.state
+    for vm in state.vms.values():
+        if vm.deleting:
+            yield f"{vm.name} is being deleted: {vm.report.message}"
+        elif vm.uuid not in lost.vms or lost.vms[vm.uuid].deleting:
+            yield f"{vm.name} was deleted"
+            if vm.spec.deletion_protection:
+                admin.update_vm(VmSpec(name=vm.name), update_mask=["deletion_protection"])
+            if vm.live_copy:
+                admin.cancel_live_copy(vm.name, discard_writes=True)
+            else:
+                admin.delete_vm(vm.name, force=True)
+
+
+def _start_guests(actor: Actor) -> Iterator[str]:
+    """Start the guests whose start was forgotten, as ``restore-vms`` does."""
+    for vm in actor.state.vms.values():
+        is_lost = vm.uuid in actor.world.data.losses.destroyed
+        if not is_lost and (vm.unexamined or vm.moving or vm.state is VmState.CREATING):
+            yield f"{vm.name} is {vm.state}: {vm.report.message}"
+        elif vm.power is Power.RUNNING and vm.state is VmState.STOPPED:
+            try:
+                actor.admin.start_vm(vm.name)
+            except BlixardError:  # For example, another VM has the device.
+                actor.admin.stop_vm(vm.name)
