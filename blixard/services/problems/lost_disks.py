@@ -34,7 +34,7 @@ def lost_volumes(facts: Facts) -> Iterator[Problem]:
         if vm is not None:
             remedy = (
                 f"if VM {vm.name} is running, copy the data out of the guest before it stops. "
-                "After a state restore, the file may exist under another UUID: see "
+                "After a state restore, an undescribed file may exist under another UUID: see "
                 "docs/operations/lost-disks.md"
             )
         yield Problem(

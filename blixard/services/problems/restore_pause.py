@@ -6,6 +6,9 @@ from collections.abc import Iterator
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems.facts import Facts
+from blixard.services.problems.text import join_names
+from blixard.state.recovery.progress import awaited_nodes
+from blixard.state.scope import ScopedState
 
 
 def paused(facts: Facts) -> Iterator[Problem]:
@@ -17,6 +20,8 @@ def paused(facts: Facts) -> Iterator[Problem]:
     elif facts.state.restore_pause is not None:
         summary = "backups and cleanup are paused after a state restore"
         detail = "no schedule, off-site copy, pruning or automatic cleanup runs"
+        if (awaited := awaited_nodes(facts.state)) and not isinstance(facts.state, ScopedState):
+            detail += f", and no VM autostarts until these nodes return: {join_names(awaited)}"
         remedy = "when the VMs have their data back, run 'blixard cluster recovery resume'"
     else:
         return

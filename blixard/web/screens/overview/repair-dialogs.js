@@ -3,9 +3,23 @@ import { call } from "../../api/client.js";
 import { ChangeDialog, Facts, toast } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 
+/** @param {Schema<"RestorePauseReply">} reply */
+function recoveryPlan({ plan }) {
+  const sections = {
+    "Taken from data that is newer than the state": plan?.changes,
+    "Nodes whose data is not compared yet": plan?.awaited_nodes,
+    "Pools whose data is not compared yet": plan?.awaited_pools,
+    "Kept until you decide": plan?.undecided,
+    "Deleted when the pause ends": plan?.deletions,
+  };
+  const lists = Object.entries(sections).flatMap(([title, lines]) =>
+    lines?.length ? [html`<p>${title}:</p><ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`] : []);
+  return html`<div>${lists.length ? lists : "No data is newer than the state, and no deletion is due."}</div>`;
+}
+
 /** @param {{onClose: () => void}} props */
 export function ResumeDialog({ onClose }) {
-  return html`<${ChangeDialog} kind="recovery.resume" title="Resume backups and cleanup" confirm="Resume"
+  return html`<${ChangeDialog} kind="recovery.resume" title="Resume backups and cleanup" confirm="Resume" dryRun plan=${recoveryPlan}
     method="ClusterService/SetRestorePause" request=${{ resume: true }} success="Resumed backups and cleanup" onClose=${onClose}
     summary="Check the data of the VMs first. Overdue backups start at once, and the retention rules then delete older backups." />`;
 }

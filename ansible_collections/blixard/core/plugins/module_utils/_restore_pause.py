@@ -16,4 +16,5 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     reply = client.call("ClusterService/SetRestorePause", {"resume": resume, "dry_run": check_mode})
     after = {"state": params["state"]}
     before = {"state": "paused" if resume else "resumed"} if reply["changed"] else after
-    return change_result("the restore pause", before, after, check_mode)
+    result = change_result("the restore pause", before, after, check_mode)
+    return {**result, "plan": reply.get("plan") or {}}

@@ -49,6 +49,16 @@ diff:
   description: The state before and after the task.
   type: dict
   returned: success
+plan:
+  description:
+    - How far the state has caught up with the data. Use check mode to read the plan before you resume.
+    - The lists C(changes), C(undecided) and C(deletions) say what newer data has updated, what is kept for your
+      decision, and what the end of the pause deletes.
+    - The data of C(awaited_nodes) and C(awaited_pools) has not been compared with the state. C(is_catching_up) is
+      true while a reachable node is still comparing.
+  type: dict
+  returned: success
+  version_added: "0.18.0"
 msg:
   description: A short summary.
   type: str
