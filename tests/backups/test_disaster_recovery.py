@@ -55,7 +55,9 @@ def test_vms_of_two_lost_nodes_are_restored_on_one_host(site: Site, tmp_path: Pa
         node.kill()
 
     new = site.restored_host("n1")
-    assert "n2 has not joined" in run_cli(new, f"{RESTORE_VMS} --no-start", fails=True)
+    refusal = run_cli(new, RESTORE_VMS, fails=True)
+    assert "n2 has not joined" in refusal and "may run VM n1" in refusal
+    run_cli(new, f"{RESTORE_VMS} --hosts-are-off --no-start")
     output = run_cli(new, f"{RESTORE_VMS} --hosts-are-off")
     assert output.index("n2: started") < output.index("n1: started")
     assert "n1: restored" not in output

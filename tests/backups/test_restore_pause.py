@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from pathlib import Path
 
@@ -40,6 +41,7 @@ def test_due_work_waits_until_the_cluster_is_resumed(site: Site, tmp_path: Path)
         sha256 = client.images()[0].sha256
     image = next(node.data_dir.glob(f"images/**/{sha256}*"))
     assert node.stop() == 0
+    shutil.rmtree(node.data_dir / "descriptions")  # Otherwise the image gets its record back.
     assert site.run_restore(node).returncode == 0
     node.start()
 
@@ -137,3 +139,4 @@ def test_request_file_pauses_the_cluster_and_the_module_resumes_it(site: Site) -
         for check in (True, False, False)
     ]
     assert [result["changed"] for result in results] == [True, True, False]
+    assert results[0]["plan"]["undecided"] == []

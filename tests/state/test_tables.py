@@ -19,6 +19,7 @@ from blixard.model.audit import AuditEvent
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.catch_up import CatchUp, FinishScan
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.requests import WatchKind
@@ -95,7 +96,14 @@ INTERNAL = {
     "disaster recovery": "incarnation history_gaps backup_position restore_unacknowledged_by",
 }
 """The fields that are not tables of resources."""
-CLUSTER_COMMANDS = (c.RemoveMember, c.UncordonNode, DeclareLost, PrepareRestoredState)
+CLUSTER_COMMANDS = (
+    c.RemoveMember,
+    c.UncordonNode,
+    DeclareLost,
+    PrepareRestoredState,
+    CatchUp,
+    FinishScan,
+)
 """These commands act on a node, and change the records of several tenants as a side effect."""
 
 

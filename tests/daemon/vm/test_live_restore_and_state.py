@@ -1,4 +1,4 @@
-"""A state restore during a live restore deletes neither the replaced disks nor the new writes."""
+"""A live restore continues after a state restore, and keeps the guest's new writes."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ def test_state_is_restored_during_the_copy(daemons: Daemons, tmp_path: Path, sav
     host = site.host("n1")
     run_cli(host, "vm backup init nas")
     run_cli(host, "vm create db --disk 8MiB --boot-order disk,network --no-start")
-    backed_up = site.write(host, "vm/db", "backed up")
+    site.write(host, "vm/db", "backed up")
     run_cli(host, "vm backup create db")
-    replaced = site.write(host, "vm/db", "newer than the backup")
+    site.write(host, "vm/db", "newer than the backup")
     if saved == "before":
         site.save(host)
 
@@ -50,14 +50,5 @@ def test_state_is_restored_during_the_copy(daemons: Daemons, tmp_path: Path, sav
     host.start()
     pack.write_bytes(intact)
     run_cli(host, "vm backup verify")
-    if saved == "during":
-        run_cli(host, "vm wait db --for copied")
-        assert content.DiskContent(site.disk(host, "vm/db")).read(0, 3) == b"new"
-        return
-    assert "is missing" in run_cli(host, "vm stop db --force", fails=True)
-    wait_until(lambda: problem(host, "vm_disk_lost", "vm/db"), "the missing disk is reported")
-    assert overlay.exists()
-    run_cli(host, "vm backup restore db --replace --yes")
-    assert site.read(host, "vm/db") == backed_up
-    (kept,) = host.data_dir.glob("vms/restoring-*-replaced/root.qcow2")
-    assert content.DiskContent(kept).blocks() == replaced
+    run_cli(host, "vm wait db --for copied")
+    assert content.DiskContent(site.disk(host, "vm/db")).read(0, 3) == b"new"

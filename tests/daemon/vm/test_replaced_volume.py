@@ -1,4 +1,4 @@
-"""A restored cluster state names a volume's file that a later VM restore has replaced."""
+"""A restored state names a volume's former file, and the new file has no description."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.daemon.vm.test_strays import problem
 from tests.support.clusters.site import Site, run_cli
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.long]
 
 
 def test_backups_fail_until_the_file_is_renamed(daemons: Daemons, tmp_path: Path) -> None:
@@ -31,7 +31,8 @@ def test_backups_fail_until_the_file_is_renamed(daemons: Daemons, tmp_path: Path
     run_cli(host, "vm backup create db")
 
     host.kill()
-    shutil.rmtree(host.data_dir / "raft")
+    for name in ("raft", "descriptions"):
+        shutil.rmtree(host.data_dir / name)
     assert site.run_restore(host).returncode == 0
     host.start()
     wait_until(lambda: problem(host, "volume_lost", "volume/data"), "the loss is reported")

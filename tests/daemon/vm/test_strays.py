@@ -1,4 +1,4 @@
-"""After the restore of an older state, newer disks and guests are found, and are not lost."""
+"""After the restore of an older state, newer disks and guests without descriptions are found."""
 
 from __future__ import annotations
 
@@ -47,6 +47,8 @@ def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_p
     # The same data directory, because a disk in a pool refers to its base image by path.
     for name in ("raft", "vms", "fake"):
         shutil.rmtree(old.data_dir / name, ignore_errors=True)
+    for directory in (old.data_dir, *(tmp_path / "shared").iterdir()):
+        shutil.rmtree(directory / "descriptions")
     assert site.run_restore(old).returncode == 0
     old.start()
 

@@ -39,7 +39,7 @@ class RecordingConnection(ClientConnection):
         world, actor = self._host.cluster, current_actor.get()
         if self._host in world.standalone and method.name != "EnterCluster":
             raise not_sent(self._host.name)
-        if world.recovering and actor not in world.recovering:
+        if actor and world.recovering and actor not in world.recovering:
             raise not_sent(self._host.name)
         is_recorded = actor is not None and method.effect is not Effect.READ
         if is_recorded:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from random import Random
 
 from blixard.model.problem import ProblemKind
-from blixard.model.vm import Power, VmSpec
+from blixard.model.vm import Power
 from tests.support.clusters.lab_cluster import attempt_to_join
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster, wait_resolved
@@ -27,7 +27,7 @@ class RestoreState(Step):
     """Save the state, make changes, restore the saved state on one host, and join the others.
 
     The changes are writes, a backup, a new shared volume, and the migration of a guest that has
-    only shared disks. All must survive the remedies in docs/operations/lost-disks.md.
+    only shared disks. The restored state must catch up with all of them.
     """
 
     seed: int
@@ -50,15 +50,18 @@ class RestoreState(Step):
             step.run(cluster, later)
             step.apply(later)
         cluster.client.create_volume(_LATE_VOLUME, 1, pool=SHARED_POOL)
-        orphan = cluster.client.volume(_LATE_VOLUME, wait_seconds=TIMEOUT_SECONDS).uuid
-        wrong_host = self._migrate_if_shared(cluster, model)
+        late = cluster.client.volume(_LATE_VOLUME, wait_seconds=TIMEOUT_SECONDS).uuid
+        self._migrate_if_shared(cluster, model)
+        node = cluster.host_of(self.vm).name
         _restore(cluster, host)
         _wait_for_problem(cluster, ProblemKind.RESTORE_PAUSE)
-        if wrong_host is not None:
-            self._restart_on_recorded_node(cluster, wrong_host)
-        check_all(cluster, later)
+        wait_resolved(
+            lambda: ", ".join(cluster.client.recovery_plan().awaited_nodes), "the nodes catch up"
+        )
+        assert cluster.host_of(self.vm).name == node
         cluster.client.set_restore_pause(paused=False)
-        _adopt_and_delete(cluster, orphan)
+        _delete_late_volume(cluster, late)
+        check_all(cluster, later)
 
     def apply(self, model: Model) -> None:
         for step in self._later_steps(model):
@@ -69,33 +72,20 @@ class RestoreState(Step):
             yield Write(self.vm, self.seed)
         yield BackUp(self.vm, self.backup)
 
-    def _migrate_if_shared(self, cluster: Cluster, model: Model) -> Host | None:
+    def _migrate_if_shared(self, cluster: Cluster, model: Model) -> None:
         vm = model.vms[self.vm]
-        # The metadata of snapshots would stay with the domain on the wrong host.
-        if vm.power is not Power.RUNNING or vm.snapshots or not vm.pools <= SHARED_POOLS:
-            return None
-        target = cluster.node_after(cluster.host_of(self.vm).name)
-        cluster.wait_operation(cluster.client.migrate_vm(self.vm, target))
-        return cluster.hosts[target]
-
-    def _restart_on_recorded_node(self, cluster: Cluster, wrong_host: Host) -> None:
-        _wait_for_problem(cluster, ProblemKind.GUEST_ON_WRONG_NODE)
-        wrong_host.run("virsh", "shutdown", self.vm)
-        status = wrong_host.path(f"/run/libvirt/qemu/{self.vm}.xml")
-        wait_resolved(lambda: "the guest is running" if status.exists() else "", "the guest is off")
-        cluster.client.start_vm(self.vm)
-        wrong_host.run("blixard", "vm", "discard", self.vm, "--yes", seconds=TIMEOUT_SECONDS)
+        if vm.power is Power.RUNNING and not vm.snapshots and vm.pools <= SHARED_POOLS:
+            target = cluster.node_after(cluster.host_of(self.vm).name)
+            cluster.wait_operation(cluster.client.migrate_vm(self.vm, target))
 
 
-def _adopt_and_delete(cluster: Cluster, uuid: str) -> None:
+def _delete_late_volume(cluster: Cluster, uuid: str) -> None:
     client = cluster.client
-    orphans = client.orphaned_disks(SHARED_POOL)
-    assert [disk.uuid for disk in orphans] == [uuid], f"the orphaned disks are {orphans}"
-    client.adopt_disk(SHARED_POOL, uuid, VmSpec(name=_LATE_VOLUME))
+    assert client.volume(_LATE_VOLUME).uuid == uuid
     client.delete_volume(_LATE_VOLUME)
     wait_resolved(
         lambda: "".join(str(volume) for volume in client.volumes() if volume.uuid == uuid),
-        "the adopted volume is deleted",
+        "the volume is deleted",
     )
 
 
