@@ -17,6 +17,7 @@ from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.platform import Platform
 from blixard.model.pool import PoolRecord
+from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.devices import DeviceClassRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
@@ -103,6 +104,7 @@ class Description(Value, frozen=True, omit_defaults=True):
     vm: VmRecord | None = None
     volumes: tuple[VolumeRecord, ...] = ()
     migration: OperationRecord | None = None
+    backup_transfers: tuple[BackupTransfer, ...] = ()
     deleted: DeletedVmRecord | None = None
     old_disk: OldDiskRecord | None = None
     shared: SharedRecords | None = None

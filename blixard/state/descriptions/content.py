@@ -59,6 +59,7 @@ def describe(
     :param volume_name: needed for a volume, because the state has no index of volume UUIDs.
     """
     empty, vm = Description(state.cluster_id, node, position), state.vms.get(ref.key)
+    empty = replace(empty, backup_transfers=state.backup_transfers.get(ref.key, ()))
     if ref.kind is DataKind.NODE:
         return replace(empty, shared=shared_records(state))
     if ref.kind is DataKind.VOLUME:

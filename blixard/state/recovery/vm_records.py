@@ -123,6 +123,9 @@ def _finish_adoption(
     if body.is_first_hand and not (vm.recovering or vm.restoring):
         volumes = (volume.uuid for volume in body.description.volumes)
         state = keep_in_place(state, vm.node, {vm.uuid, *volumes})
+    transfers = body.description.backup_transfers
+    if transfers and len(transfers) >= len(state.backup_transfers.get(vm.uuid, ())):
+        state = replace(state, backup_transfers=state.backup_transfers.insert(vm.uuid, transfers))
     origin = RecordOrigin(
         body.description.version, vm.node, vm.power_generation, body.is_first_hand, body.change
     )

@@ -82,6 +82,7 @@ WITHOUT_ROW = {
         "VerifyVmBackups DeleteVmBackups InitVmBackupStore PruneBackupSchedule StartOffsiteCopy "
         "DrillVmBackup"
     ),
+    "the trash has no records in the state": "AddToTrash PurgeTrash RestoreFromTrash",
     "a state restore resets credentials, membership and locks": (
         "CreateToken RevokeToken CreateSignInLink CreateEnrolment RevokeEnrolment JoinCluster "
         "EnterCluster LeaveCluster RenewCertificate RenewMemberCertificate SetMemberRole "

@@ -89,6 +89,7 @@ class AcceptedLosses:
             self.destroyed.update(before.volumes[name].uuid for name in left_behind)
         elif earlier.restoring and not earlier.restoring.backup:  # a pending cancellation
             self.kept_stagings.append((earlier.node, earlier.restoring.id))
+
     def _catch_up(self, before: ClusterState, after: ClusterState) -> None:
         """A catch-up loses nothing. A copy that it sets aside can have any earlier data."""
         for key in after.old_disks.keys() - before.old_disks.keys():

@@ -93,8 +93,10 @@ def _finish(actor: Actor, check: CatchUpCheck) -> Iterator[str]:
         yield from pending
         return
     for name in TENANTS:
-        token_name = f"{name}{actor.random.randrange(10**9)}"
-        actor.world.set_token(name, admin.create_token(token_name, Role.OPERATOR, tenants=[name]))
+        for token in actor.state.tokens.values():
+            if token.name == name and not token.revoked:  # from an earlier attempt
+                admin.revoke_token(token.id)
+        actor.world.set_token(name, admin.create_token(name, Role.OPERATOR, tenants=[name]))
     admin.set_ha_armed(True)
     admin.set_restore_pause(paused=False)
 
