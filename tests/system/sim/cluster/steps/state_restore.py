@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, VmState
+from blixard.state.activities.kinds import Activity
+from blixard.state.activities.vm_activities import activities
 from blixard.state.cluster import ClusterState
 from blixard.state.recovery.progress import awaited_nodes
 from tests.support.clusters.state_restore import forget_cluster, restore_log
@@ -18,7 +20,6 @@ from tests.support.simulation.host import SimulatedHost
 from tests.system.sim.cluster.actor import Actor, listed_in, require, step
 from tests.system.sim.cluster.checks.catch_up import CatchUpCheck
 from tests.system.sim.cluster.checks.ending import eventually
-from tests.system.sim.cluster.steps.faults import victim
 from tests.system.sim.cluster.steps.members import join_again
 from tests.system.sim.cluster.world import TENANTS
 
@@ -27,20 +28,21 @@ _BACKUP = "cluster.state"
 
 @step(0.5, essential=True)
 def back_up_state(actor: Actor) -> None:
-    require(not actor.world.faulty)
     actor.admin.backup_state(actor.world.root / _BACKUP, overwrite=True)
     actor.did("backs up the state")
 
 
-@step(0.6, essential=True)
+@step(0.5, essential=True)
 def restore_state(actor: Actor) -> None:
     """The hosts return in a random order. Faults of the storage and the hypervisor continue."""
     world = actor.world
     require((world.root / _BACKUP).exists())
-    fault = "and all other hosts lose their logs"
-    with victim(actor, fault, is_only_fault=True) as host, listed_in(world.exclusive, actor):
-        eventually(world, "a fault never ends", partial(_obstacles, actor))
-        threads.wait(host.process.pause_after(1 + int(actor.random.random() ** 3 * 500)))
+    work = actor.random.sample(list(Activity), 6) if actor.chance(0.8) else []
+    actor.wait_for(lambda: _is_moment(actor, work), 60)
+    require(_is_moment(actor, []))
+    actor.did("all hosts lose their logs")
+    with listed_in(world.faulty, "all"), listed_in(world.exclusive, actor):
+        threads.wait(actor.host().process.pause_after(1 + int(actor.random.random() ** 3 * 500)))
         first, *others = hosts = actor.random.sample(list(world.hosts.values()), len(world.hosts))
         for each in hosts:
             each.kill()
@@ -52,11 +54,15 @@ def restore_state(actor: Actor) -> None:
             eventually(world, "a recovery cannot be finished", partial(_finish, actor, check))
 
 
-def _obstacles(actor: Actor) -> Iterator[str]:
-    """A host cannot join with a full disk or a wrong clock."""
-    world = actor.world
-    yield from world.hosts.keys() & world.storage.full
-    yield from (name for name, offset in world.system.clock_offsets.items() if offset)
+def _is_moment(actor: Actor, work: list[Activity]) -> bool:
+    """Wait for some of the `work`, if any. A host cannot join with a full disk or a wrong clock."""
+    world, state = actor.world, actor.state
+    has_full_disk = world.hosts.keys() & world.storage.full
+    if world.faulty or has_full_disk or any(world.system.clock_offsets.values()):
+        return False
+    return not work or any(
+        kind in work for vm in state.vms.values() for kind in activities(state, vm)
+    )
 
 
 def _restore(actor: Actor, first: SimulatedHost, others: list[SimulatedHost]) -> None:
@@ -90,6 +96,7 @@ def _finish(actor: Actor, check: CatchUpCheck) -> Iterator[str]:
     rules = replace(actor.state.placement_rules, memory_per_mille=1000)
     admin.set_placement_rules(rules, ["memory_per_mille"])
     if pending := [*_repeat_deletions(actor, lost), *_start_guests(actor)]:
+        actor.events[2:] = pending  # for the report of a step that never ends
         yield from pending
         return
     for name in TENANTS:
