@@ -64,6 +64,8 @@ def decide(
         return Verdict.KEEP
     if evidence.is_in_use:
         return RefusalReason.IN_USE
+    if cause is Cause.UNRECORDED and evidence.is_newer:
+        return RefusalReason.NEWER  # Even without disks: a replica's disks can be in a newer pool.
     if cause in WITHOUT_RECORD:
         return _decide_without_record(state, evidence)
     if evidence.is_newer:

@@ -28,6 +28,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.rules import Cause
@@ -173,6 +174,8 @@ class OldDiskLoop:
             # Shared pools are left out, because the VM's new node uses the disks there.
             # Every local pool must respond, because the record does not name the disks' pools.
             layouts = (self._layout, *await ports.pools.require_local_layouts())
+            with suppress(BlixardError):  # A full disk must not keep the VM's paths occupied.
+                await ports.descriptions.before_change(DataRef(DataKind.OLD_DISK, old_disk.id))
             await self._merge_changes(old_disk)
             await self._save_tpm_state(old_disk.vm)
             kept = await in_thread(

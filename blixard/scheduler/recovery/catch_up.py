@@ -18,6 +18,7 @@ from blixard.scheduler.recovery.findings import Finding
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.history import is_in_history
 from blixard.state.recovery.progress import is_settled, needs_scan, subject_of
+from blixard.state.replication.old_disks import has_awaited_old_disk
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm.lost_disks import lost_disks
 from blixard.state.vm.retention import vm_of
@@ -69,7 +70,11 @@ def _judge_vm(state: ClusterState, finding: Finding, vm: VmRecord, *, is_news: b
         is_wanted = is_news and (origin is None or finding.is_first_hand)
         verdict = Verdict.ADOPT if is_wanted else Verdict.ACKNOWLEDGE
     elif not finding.is_first_hand:
-        verdict = _judge_hearsay(state, finding, vm, current) if is_news else None
+        verdict = (
+            _judge_hearsay(state, finding, vm, current)
+            if is_news
+            else _still_undecided(state, finding)
+        )
     elif current.node == finding.node:
         is_due = is_news or (origin is not None and _corrects(finding, origin, vm, current))
         verdict = Verdict.ADOPT if is_due else None
@@ -135,10 +140,7 @@ def _judge_second_copy(
             f"a second guest of VM {current.name} runs here, but the VM belongs to {current.node}. "
             f"After 'virsh shutdown {vm.uuid}' on {finding.node}, its disks become an old disk",
         )
-    progress = state.catch_up
-    has_run_twice = progress is not None and any(
-        (data.node, data.ref) == (finding.node, finding.ref) for data in progress.undecided
-    )
+    has_run_twice = _still_undecided(state, finding) is not None
     if _is_cleanup_ordered(state, finding.node, current):
         return Verdict.ACKNOWLEDGE
     return Verdict.DIVERGED if is_newer or has_run_twice else Verdict.SUPERSEDED
@@ -179,12 +181,14 @@ def _is_cleanup_ordered(state: ClusterState, node: str, vm: VmRecord) -> bool:
     return (
         (migration is not None and node in {migration.source, migration.target})
         or bool(leftover_operation(state, vm.uuid, node))
-        or any(
-            old.awaited and (old.vm, old.node) == (vm.uuid, node)
-            for old in state.old_disks.values()
-        )
+        or has_awaited_old_disk(state, vm.uuid, node)
     )
 
 
 def _undecided(finding: Finding, reason: str) -> UndecidedData:
     return UndecidedData(finding.node, finding.ref, finding.description.version, reason)
+
+
+def _still_undecided(state: ClusterState, finding: Finding) -> UndecidedData | None:
+    listed = state.catch_up.undecided if state.catch_up else ()
+    return next((d for d in listed if (d.node, d.ref) == (finding.node, finding.ref)), None)

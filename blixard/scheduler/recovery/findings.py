@@ -15,7 +15,6 @@ class Finding(NamedTuple):
     """One description.
 
     :param is_first_hand: see `blixard.model.replicated.catch_up`.
-    :param has_disk: whether the described root disk or volume is known to exist.
     :param guest: the power state of the VM's domain on the node; None without a domain.
     :param holder: for a volume, the UUID of the VM with which the node has described the volume.
     """
@@ -24,7 +23,6 @@ class Finding(NamedTuple):
     ref: DataRef
     description: Description
     is_first_hand: bool = False
-    has_disk: bool = False
     guest: Power | None = None
     holder: str = ""
 
@@ -48,11 +46,11 @@ def list_findings(
                 findings.append(Finding(node, ref, replace(described, old_disk=None)))
             if data.path or (described.old_disk and described.old_disk.awaited):
                 findings.append(Finding(node, ref, replace(described, vm=None, volumes=())))
-        elif data.path or _awaits_files(ref, described):
+        elif data.path or _awaits_files(ref, described) or guests.get(ref.key) is Power.RUNNING:
             is_own = ref.kind is DataKind.VOLUME or (ref.kind is DataKind.VM and not ref.pool)
             is_first_hand = is_own and described.node == node
             guest = guests.get(ref.key) if is_first_hand else None
-            findings.append(Finding(node, ref, described, is_first_hand, data.is_disk, guest))
+            findings.append(Finding(node, ref, described, is_first_hand, guest))
     holders = {
         volume.uuid: finding.ref.key
         for finding in findings

@@ -11,7 +11,7 @@ from blixard.model.ha import HaMode
 from blixard.model.replicated.catch_up import CatchUp, RecordOrigin
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power
+from blixard.model.vm import Power, VmState
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.content import volumes_of
@@ -120,7 +120,7 @@ def _finish_adoption(
         is_found = body.expect_origin is not None and body.expect_origin.is_confirmed
         if is_found or not needs_scan(state, former.node):
             state = set_aside(state, former, volumes_of(before, former))
-    if body.is_first_hand and not (vm.recovering or vm.restoring):
+    if body.is_first_hand and (vm.report.state is not VmState.CREATING or body.description.deleted):
         volumes = (volume.uuid for volume in body.description.volumes)
         state = keep_in_place(state, vm.node, {vm.uuid, *volumes})
     transfers = body.description.backup_transfers

@@ -122,6 +122,11 @@ def old_files_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     return ""
 
 
+def has_awaited_old_disk(state: ClusterState, uuid: str, node: str) -> bool:
+    """Return whether `node` has yet to set aside its files of a VM."""
+    return uuid in occupied_uuids(state.old_disks).get(node, ())
+
+
 def newest_old_disk(state: ClusterState, uuid: str, node: str) -> OldDiskRecord | None:
     """Return the last old disk that a VM left on `node`, unless it is being deleted."""
     found = (

@@ -39,7 +39,7 @@ class CatchUpCheck(Check):
             if not (vm.is_armed or activities(lost, vm))
         }
         for vm in vms:
-            if vm.restoring or vm.recovering:
+            if vm.uuid in self._unfinished or vm.restoring or vm.recovering:
                 for key in disk_keys(lost, vm).values():
                     world.data.versions.allow_previous(key)
 
