@@ -27,6 +27,7 @@ PAUSED = replace(CURRENT, restore_pause=new_pause(CURRENT, 1))
         (CURRENT, Evidence(), "delete delete delete trash trash delete"),
         (CURRENT, Evidence(has_disks=False), "delete delete delete delete delete delete"),
         (CURRENT, Evidence(is_newer=True), "newer newer newer newer newer trash"),
+        (CURRENT, Evidence(False, is_newer=True), "newer newer newer newer delete trash"),
         (CURRENT, Evidence(is_unknown=True), "delete delete delete unknown unknown delete"),
         (CURRENT, Evidence(is_restored=True), "delete delete keep keep keep delete"),
         (UPGRADING, Evidence(is_unknown=True), "delete delete delete trash trash delete"),
