@@ -44,8 +44,8 @@ def list_findings(
         if ref.kind is DataKind.OLD_DISK:
             if described.vm:  # The VM's record tells where the VM has failed over to.
                 findings.append(Finding(node, ref, replace(described, old_disk=None)))
-            if data.path or (described.old_disk and described.old_disk.awaited):
-                findings.append(Finding(node, ref, replace(described, vm=None, volumes=())))
+            # The files may be on their way in or out. The node forgets an old disk that is gone.
+            findings.append(Finding(node, ref, replace(described, vm=None, volumes=())))
         elif data.path or _awaits_files(ref, described) or guests.get(ref.key) is Power.RUNNING:
             is_own = ref.kind is DataKind.VOLUME or (ref.kind is DataKind.VM and not ref.pool)
             is_first_hand = is_own and described.node == node

@@ -78,6 +78,8 @@ def finish_scan(state: ClusterState, command: c.Command, body: FinishScan) -> Ru
     for uuid in body.confirmed:
         if (origin := state.record_origins.get(uuid)) and origin.node == node:
             state = with_origin(state, uuid, replace(origin, is_confirmed=True))
+    if not body.pool and needs_scan(state, node):
+        state = _without_impossible_failovers(state, node, body)
     running = [vm for uuid in body.running if (vm := state.vms.get(uuid)) and vm.node == node]
     for vm in running:
         if vm.settled and vm.power is not Power.RUNNING:
@@ -95,6 +97,16 @@ def finish_scan(state: ClusterState, command: c.Command, body: FinishScan) -> Ru
         undecided=(*others, *body.undecided),
     )
     return replace(state, catch_up=progress), node
+
+
+def _without_impossible_failovers(state: ClusterState, node: str, body: FinishScan) -> ClusterState:
+    for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
+        origin = state.record_origins.get(vm.uuid)
+        if vm.recovering and origin and origin.change and not origin.is_confirmed:
+            has_replica = vm.uuid in body.replicas
+            new = vm_records.without_impossible_failover(state, vm, has_replica=has_replica)
+            state = vm_table.put(state, new)
+    return state
 
 
 def _with_replica(vm: VmRecord, replica: StandbyRecord) -> VmRecord:

@@ -19,6 +19,7 @@ from blixard.state.migration import operations
 from blixard.state.recovery.progress import is_older_record, needs_scan, with_node, with_origin
 from blixard.state.recovery.volume_records import attach_volumes, substitute_name
 from blixard.state.replication.old_disks import record_old_disk
+from blixard.state.replication.replicas import without_replica
 from blixard.state.tables import operations as operation_table
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.retention import vm_of
@@ -27,6 +28,9 @@ from blixard.state.vm.retention import vm_of
 def adopt_vm(state: ClusterState, body: CatchUp, vm: VmRecord) -> ClusterState:
     """Replace or add the record of a VM, with its volumes and its interrupted migration."""
     before, change = state, body.change
+    if not (body.is_first_hand or needs_scan(state, vm.node)):
+        has_replica = vm.uuid in state.replicas_by_node.get(vm.node, ())
+        vm = without_impossible_failover(state, vm, has_replica=has_replica)
     state, vm = attach_volumes(_without_migration(with_node(state, vm.node), vm), body, vm)
     if (namesake := state.vm(vm.name)) and namesake.uuid != vm.uuid:
         if is_older_record(state, namesake.uuid, body.description.version):
@@ -99,6 +103,16 @@ def keep_in_place(state: ClusterState, node: str, uuids: set[str]) -> ClusterSta
             volumes = {uuid: name for uuid, name in old_disk.volumes.items() if uuid not in uuids}
             table = table.insert(key, replace(old_disk, volumes=volumes))
     return replace(state, old_disks=table)
+
+
+def without_impossible_failover(
+    state: ClusterState, vm: VmRecord, *, has_replica: bool
+) -> VmRecord:
+    """Drop a failover of which the VM's node has found no trace. The disks then count as lost."""
+    has_source = vm.returning_to in state.old_disks if vm.returning_to else has_replica
+    if not vm.recovering or vm.location.is_shared or has_source:
+        return vm
+    return replace(without_replica(vm, vm.node), recovery=UNSET, root_disk_created=True)
 
 
 def with_running(state: ClusterState, uuids: Iterable[str], *, is_running: bool) -> ClusterState:

@@ -27,7 +27,7 @@ from blixard.model.replicated.descriptions import (
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import NodeRecord, Restoring, VmRecord, VmReport
 from blixard.model.vm import DiskSpec, NicSpec, Power, PowerAction, VmSpec, VmState
-from blixard.model.vm_recovery import OldDiskRecord
+from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.recovery.catch_up import plan_catch_up
 from blixard.scheduler.recovery.findings import list_findings
@@ -205,3 +205,15 @@ def test_shared_records_yield_to_changes_since_the_restore() -> None:
     description = Description("cluster", "n2", DataVersion(1, 20), shared=shared)
     recovery.scan("n2", FoundData(NODE_DATA, "/data", description=description))
     assert dict(recovery.state.networks.items()) == networks(both=3, new=5)
+
+
+@pytest.mark.parametrize("is_scanned", [False, True])
+def test_failover_of_which_its_node_has_no_trace_is_dropped(is_scanned: bool) -> None:
+    returning = RecoveryRecord("n1", 1, 0, 0, old_disk="gone", awaits_old_disk=True)
+    recovery = Recovery()
+    if is_scanned:
+        recovery.commit("n2", FinishScan())
+    recovery.scan("n3", replica_of(disks("n2", 20, epoch=1, recovery=returning)))
+    assert recovery.db.recovering is not is_scanned
+    recovery.commit("n2", FinishScan())
+    assert recovery.db.root_disk_created and not recovery.db.recovering

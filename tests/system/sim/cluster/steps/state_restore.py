@@ -113,6 +113,8 @@ def _repeat_deletions(actor: Actor, lost: ClusterState) -> Iterator[str]:
     for vm in state.vms.values():
         if vm.deleting:
             yield f"{vm.name} is being deleted: {vm.report.message}"
+            if vm.uuid not in lost.vms and "blixard vm purge" in vm.report.message:
+                admin.purge_deleted_vm(vm.name, uuid=vm.uuid)
         elif vm.uuid not in lost.vms or lost.vms[vm.uuid].deleting:
             yield f"{vm.name} was deleted"
             if vm.spec.deletion_protection:
