@@ -19,6 +19,8 @@ def main() -> int:
     """Run the seeds, and return 1 if one of them has failed."""
     options = _parser().parse_args()
     weights = {name: kind.weight for name, kind in KINDS.items()}
+    if not options.state_restores:
+        del weights["back_up_state"], weights["restore_state"]
     if options.only:
         weights = {name: weights[name] for name in ("create", "wait")} | dict(options.only)
     essential = {name for name, kind in KINDS.items() if kind.is_essential or options.only}
@@ -59,6 +61,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--seeds", type=int, default=1, help="the number of seeds")
     add("--steps", type=int, default=1000, help="the accepted steps of each seed")
     add("--only", nargs="+", default=[], type=_kind_and_weight, metavar="KIND[=WEIGHT]")
+    add("--state-restores", action="store_true", help="also back up and restore the state")
     add("--replay", type=Path, metavar="FILE", help="run the steps that a failure has printed")
     add("--shrink", type=int, default=60, metavar="RUNS", help="runs for shortening a failure")
     add("--trace", action="store_true", help="print requests, commands, writes and logs")
