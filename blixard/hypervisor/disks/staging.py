@@ -17,18 +17,20 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.host.files import (
+    PARTIAL_SUFFIX,
     commit_partial,
     make_directory,
     partial_path,
     remove_directory,
     write_private,
 )
-from blixard.hypervisor.host.layout import Layout, RbdLayout, VmFiles, draft_path
+from blixard.hypervisor.host.layout import UUID, Layout, RbdLayout, VmFiles, draft_path
 
 STALE_SECONDS = 600.0
 """The age at which a complete staging directory counts as stale.
@@ -216,3 +218,15 @@ def find_stale(vms: Path) -> list[Staging]:
         if age >= STALE_SECONDS and not (path / _KEEP_MARKER).exists():
             stale.append(Staging(vms, path.name.removeprefix(_PREFIX)))
     return stale
+
+
+def find_staged_in_pool(pool: Layout, unchanged_since: float) -> dict[str, Path]:
+    """Return a pool's old staging directories by ID, and its old partial volumes by UUID."""
+    found = {}
+    for path in (*pool.vms.glob(f"{_PREFIX}*"), *pool.volumes.glob(f"*{PARTIAL_SUFFIX}")):
+        key = path.name.removeprefix(_PREFIX).partition(".")[0]
+        with suppress(FileNotFoundError):  # The restore has just ended.
+            changed_at = max(each.stat().st_mtime for each in (path, *path.glob("*")))
+            if UUID.fullmatch(key) and changed_at < unchanged_since:
+                found[key] = path
+    return found

@@ -23,6 +23,7 @@ from blixard.hypervisor.disks.staging import STALE_SECONDS, Staging, find_stale
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.services.base.node_context import NodeContext
+from blixard.services.staging.abandoned import trash_abandoned_restores
 from blixard.services.staging.restore_journal import (
     Journal,
     find_journals,
@@ -213,6 +214,7 @@ async def remove_leftovers_periodically(node_ctx: NodeContext) -> None:
     while True:
         try:
             await remove_leftovers(node_ctx)
+            await trash_abandoned_restores(node_ctx)
         except BlixardError as error:
             _log.warning("failed to remove the files of interrupted restores", error=str(error))
             await asyncio.sleep(min(_CLEANUP_RETRY_SECONDS, STALE_SECONDS))

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
+from uuid import uuid4
 
 import pytest
 
+from blixard.hypervisor.host.files import partial_path
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import NicSpec, VmSpec, WaitCondition
+from blixard.services.staging.abandoned import trash_abandoned_restores
 from tests.support.clusters.operated import OperatedCluster
 
 
@@ -99,3 +103,31 @@ async def test_a_follower_knows_a_token_when_it_confirms_the_creation(
     monkeypatch.setattr(follower.consensus, "read_index", catch_up)
     await cluster.run("token create --name deploy --role viewer", node="node2")
     assert "deploy" in known
+
+
+async def test_an_old_restore_of_another_node_goes_to_the_trash(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_shared_pool()
+    await cluster.run("vm create web --image tiny --disk 2MiB")
+    await cluster.run("vm backup create web")
+    node_ctx = cluster["node1"].context
+    pool = node_ctx.disk_paths.layout("shared")
+    monkeypatch.setattr(
+        "blixard.reconcile.vm.steps.install_restored_files", lambda *_: asyncio.Future()
+    )
+    await cluster.client.restore_vm("web", new_name="new", pool="shared", node="node2")
+    (awaited,) = pool.vms.glob("restoring-*/root.qcow2")
+    old, recent = (pool.vm(f"restoring-{uuid4()}").disk for _ in range(2))
+    volume = partial_path(pool.volume(str(uuid4())))
+    for file in (old, recent, volume):
+        file.parent.mkdir(exist_ok=True)
+        file.write_bytes(b"partial")
+    for path in (old, old.parent, awaited, awaited.parent, recent.parent, volume):
+        os.utime(path, (0, 0))
+    for _ in range(2):
+        await trash_abandoned_restores(node_ctx)
+    assert {*pool.vms.glob("restoring-*/root.qcow2")} == {awaited, recent}
+    assert not volume.exists()
+    assert len(await cluster.client.trash(node="node1")) == 2

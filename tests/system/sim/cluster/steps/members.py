@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from blixard.hypervisor.disks.staging import Staging
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.reconcile.deletion import entries
@@ -30,7 +29,8 @@ def replace_host(actor: Actor) -> None:
         if _is_member(actor, host):
             threads.run(host.start())
             return
-        _discard_restores(actor, host)
+        world.data.losses.orphaned.update(_staged_volumes(host))
+        _discard_trash(host)
         for directory in (host.data_dir, *world.root.glob(f"{LOCAL_POOL}/*-{host.name}")):
             shutil.rmtree(directory)
         join_again(actor, host)
@@ -45,15 +45,18 @@ def join_again(actor: Actor, host: SimulatedHost) -> None:
         threads.run(host.restart_after_join())
 
 
-def _discard_restores(actor: Actor, host: SimulatedHost) -> None:
-    """The manual leaves to the operator what a lost node was restoring into a shared pool."""
-    volumes = {volume.uuid for volume in actor.state.volumes.values()}
-    for path in host.data_dir.glob("vms/restoring-*"):
-        Staging(path.parent, path.name.removeprefix("restoring-")).discard(volumes)
+def _discard_trash(host: SimulatedHost) -> None:
+    """The manual leaves to the operator the trash that a lost node has in a shared pool."""
     for entry in entries.load_all(host.data_dir / "trash").values():
         for path in (Path(part.path) for part in entry.trashed_parts):
             shutil.rmtree(path, ignore_errors=True)
             path.unlink(missing_ok=True)
+
+
+def _staged_volumes(host: SimulatedHost) -> Iterator[str]:
+    """A volume that is completely restored, but not recorded yet, becomes an orphaned disk."""
+    for marker in host.data_dir.glob("vms/restoring-*/volume-*"):
+        yield marker.stem.removeprefix("volume-")
 
 
 def _is_member(actor: Actor, host: SimulatedHost) -> bool:
