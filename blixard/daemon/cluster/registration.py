@@ -53,7 +53,7 @@ class NodeRegistration:
 
         :param on_status: receives status messages.
         """
-        identity = self._engine.identity
+        identity, is_behind = self._engine.identity, False
         if not self._state().cluster_id:
             on_status("waiting for the cluster to respond")
             # A node that has just joined has no state until it has contact with the leader.
@@ -62,7 +62,8 @@ class NodeRegistration:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE or self._is_voter():
                     raise
-        if self._state().cluster_id:
+                is_behind = True
+        if self._state().cluster_id and not is_behind:
             return
         if not self._is_voter():
             on_status("waiting for the cluster to send its state")
@@ -80,7 +81,11 @@ class NodeRegistration:
     async def _wait_for_state(self) -> None:
         """Wait until the leader has sent the state to this newly joined node."""
         async for _ in self._consensus.watch():
-            if self._state().cluster_id:
+            state, own_id = self._state(), self._engine.identity.node_id
+            # An old snapshot can have the records and VMs of a removed node with the same name.
+            namesake = state.members.get(self._settings.node.name)
+            is_outdated = namesake and namesake.id != own_id and own_id not in state.removed_members
+            if state.cluster_id and not is_outdated:
                 return
         raise BlixardError(
             Code.UNAVAILABLE, "the node stopped before it received the cluster state"

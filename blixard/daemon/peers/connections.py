@@ -125,6 +125,7 @@ class PeerConnections:
     ) -> None:
         self._node = node
         settings = self._settings = node.settings
+        self._initial_members = initial_members
         self._initial_addresses = {member.id: member.address for member in initial_members}
         # Copy the identity and the incarnation now, because a stopped engine no longer provides
         # them. This object outlives the engine, since a leader needs these connections to transfer
@@ -352,8 +353,16 @@ class PeerConnections:
         self._tasks.append(spawn(work, name=name, on_failure=self._node.on_failure))
 
     def _is_member(self, name: str, member_id: int) -> bool:
-        members = self._node.state.members
-        return not members or (name in members and members[name].id == member_id)
+        state, own_id = self._node.state, self._identity.number
+        members, removed = state.members, state.removed_members
+        if not members or (name in members and members[name].id == member_id):
+            return True
+        # A new node's first snapshot can be older than the admission of the leader that sends it.
+        predates_join = state.member_by_id(own_id) is None and own_id not in removed
+        is_initial = any(
+            (each.name, each.id) == (name, member_id) for each in self._initial_members
+        )
+        return predates_join and is_initial and member_id not in removed
 
     def _has_recent_join(self) -> bool:
         since_ms = (time.time() - 2 * FIRST_CALL_SECONDS) * 1000

@@ -94,6 +94,7 @@ class Peers(PeerConnections):
         self.host, self.process, self._network = host, current_process(), host.cluster.network
         self._node, self._identity = node, node.identity
         self._incarnation = node.engine.identity.incarnation
+        self._initial_members = initial_members
         self._initial_addresses = {member.id: member.address for member in initial_members}
         self._tasks, self.on_removal, self.on_address_change, self.on_paths_change = [], [], [], []
         self.address = node.settings.cluster.bind_address

@@ -1,0 +1,26 @@
+"""A node joins a cluster whose newest snapshot has an outdated list of members."""
+
+from __future__ import annotations
+
+import shutil
+
+from blixard.daemon.cluster.force_new_cluster import prepare_from_backup
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.model.replicated.members import MemberRole
+from tests.support.clusters.operated import OperatedCluster
+
+
+async def test_a_new_node_follows_a_leader_that_joined_after_the_snapshot(
+    cluster: OperatedCluster,
+) -> None:
+    # A restored log begins with a snapshot that lists one member.
+    first, backup = cluster["node1"], cluster.root / "cluster.state"
+    await cluster.client.backup_state(backup)
+    await first.stop()
+    shutil.rmtree(first.data_dir / "raft")
+    prepare_from_backup(first.load_settings(), backup, unix_ms()).replace_log(unix_ms())
+    await first.start()
+    await cluster.add_hosts("node2", role=MemberRole.VOTER)
+    await cluster.client.transfer_leadership("node2")
+    await cluster.add_hosts("node3")
+    assert set(cluster["node3"].context.state.members) == set(cluster.hosts)
