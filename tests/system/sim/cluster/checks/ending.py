@@ -33,7 +33,9 @@ class ViolationError(Exception):
     """Its arguments are those of `World.fail`."""
 
 
-def eventually(world: World, rule: str, pending: Callable[[], Iterator[str]]) -> None:
+def eventually(
+    world: World, rule: str, pending: Callable[[], Iterator[str]], seconds: float = PATIENCE_SECONDS
+) -> None:
     """Wait until `pending` yields nothing. A refused request also counts as pending."""
     began_at = world.elapsed
     while True:
@@ -43,7 +45,7 @@ def eventually(world: World, rule: str, pending: Callable[[], Iterator[str]]) ->
             found = [f"refused: {error}"]
         if not found:
             return
-        if (waited := world.elapsed - began_at) > PATIENCE_SECONDS:
+        if (waited := world.elapsed - began_at) > seconds:
             raise ViolationError(rule, "; ".join(found))
         threads.sleep(0.5 + waited / 5)
 
@@ -57,7 +59,8 @@ def wait_for_steps(world: World, steps: Sequence[object]) -> None:
             _cancel_damaged_copies(world, world.client_of(world["node1"]))
         return map(str, steps)
 
-    eventually(world, "a step never ends", pending)
+    # A step that waits for a condition itself must fail first, because its message says more.
+    eventually(world, "a step never ends", pending, 2 * PATIENCE_SECONDS)
 
 
 def _cancel_damaged_copies(world: World, client: Client) -> None:
