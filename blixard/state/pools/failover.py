@@ -33,6 +33,8 @@ def as_replica(state: ClusterState, vm: VmRecord, node: str) -> StandbyRecord | 
     )
     if not (vm.location.is_shared and is_created) or node == vm.node:
         return None
+    if node not in state.nodes:  # A new member can report its pools before it has registered.
+        return None
     if access_blocker(state, (disk.location.pool for disk in shared), node):
         return None
     return StandbyRecord(
