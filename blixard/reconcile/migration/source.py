@@ -168,6 +168,7 @@ class MigrationSource:
                     await self._handle_abort()
                     return
                 await self._require_firmware_state()  # The shutdown has written the files.
+            await self._require_volumes()
             if not await changes.split(self._wait_for_abort_request):
                 return
             async with AsyncExitStack() as stack:
@@ -189,6 +190,18 @@ class MigrationSource:
     async def _require_firmware_state(self) -> None:
         """Refuse to send lost files. Even a live migration needs them, at its switchover."""
         await FirmwareFiles.of(self._ports.vms, self._vm).require("migrated")
+
+    async def _require_volumes(self) -> None:
+        """Refuse to leave without a volume, because only the domain's own disks are sent."""
+        vms, vm = self._ports.vms, self._vm
+        local = {d.ref.volume for d in disks_of(vms.state(), vm)[1:] if not d.location.is_shared}
+        observed = await vms.backend.observe(vm.uuid) if local else None
+        if observed is not None and (missing := local - observed.volumes):
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"volume {min(missing)} is not attached to VM {vm.name} yet, and would not be "
+                "copied: restart the VM, or detach the volume",
+            )
 
     async def _invalidate_earlier_commands(self) -> bool:
         """Record that this node is sending. Return False if the migration has changed meanwhile."""

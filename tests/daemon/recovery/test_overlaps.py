@@ -9,6 +9,7 @@ from uuid import uuid4
 import pytest
 
 from blixard.hypervisor.host.files import partial_path
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import NicSpec, VmSpec, WaitCondition
 from blixard.services.staging.abandoned import trash_abandoned_restores
@@ -131,3 +132,17 @@ async def test_an_old_restore_of_another_node_goes_to_the_trash(
     assert {*pool.vms.glob("restoring-*/root.qcow2")} == {awaited, recent}
     assert not volume.exists()
     assert len(await cluster.client.trash(node="node1")) == 2
+
+
+async def test_a_vm_does_not_migrate_without_a_volume_whose_attach_has_failed(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.add_hosts("node2")
+    data = await cluster.add_vm("web")
+    await cluster.run("vm stop web --force")
+    await cluster.run("vm update web --no-volumes")
+    busy = BlixardError(Code.UNAVAILABLE, "libvirtd is busy")
+    cluster["node1"].backend.faults.failure = lambda call, _: busy if call == "define" else None
+    await cluster.run("vm update web --volume web-data --no-wait")
+    assert "web-data is not attached" in await cluster.run("vm migrate web", code=1)
+    assert cluster.read("web") == data
