@@ -14,7 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.backups.catalog import save_finding
-from blixard.backups.manifest import Manifest
+from blixard.backups.manifest import Manifest, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit
 from blixard.images.blobs.stored import StoredImage
@@ -43,7 +43,12 @@ from blixard.services.backup.operations import call_key, restore_record
 from blixard.services.backup.restore import decode_spec, write_and_commit
 from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.backup.restore_plan import RestorePlan
-from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
+from blixard.services.backup.selection import (
+    damaged_backup_error,
+    noticing_deletion,
+    read_manifest,
+    select_backup,
+)
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.resources import current_vm
 from blixard.services.images.orphan_sweep import ImportTracker
@@ -178,7 +183,10 @@ class _Drill:
         # The request ID belongs to the command that begins the operation.
         ctx = replace(self._ctx, call=replace(self._ctx.call, request_id=""), digest=lambda: "")
         try:
-            async with node_ctx.backups.open_store(backup.store) as handle:
+            async with (
+                node_ctx.backups.open_store(backup.store) as handle,
+                noticing_deletion(handle, label_of(backup)),
+            ):
                 manifest = Manifest(backup, (await read_manifest(handle, backup)).body)
                 plan = _DrillPlan(ctx, manifest, run.id, self._request.pool, self._origin)
                 ctx.dry_run(plan.decide(node_ctx.state))

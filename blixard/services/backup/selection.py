@@ -228,6 +228,18 @@ def record_damage(store: OpenStore, label: BackupLabel) -> None:
 
 
 @asynccontextmanager
+async def noticing_deletion(handle: StoreHandle, label: BackupLabel) -> AsyncIterator[None]:
+    """Raise NOT_FOUND if the block misses data because the backup has been deleted meanwhile."""
+    try:
+        yield
+    except CorruptDataError as error:
+        if label in await handle.run(lambda store: store.directory.labels(label.uuid)):
+            raise
+        message = f"backup {label.id} of {label.name} was deleted while it was being read"
+        raise BlixardError(Code.NOT_FOUND, message, field="backup") from error
+
+
+@asynccontextmanager
 async def recording_damage(handle: StoreHandle, label: BackupLabel) -> AsyncIterator[None]:
     """Call `record_damage` if the block reads damaged data."""
     try:

@@ -12,6 +12,7 @@ from blixard.hypervisor.host.files import partial_path
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import NicSpec, VmSpec, WaitCondition
+from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.staging.abandoned import trash_abandoned_restores
 from tests.support.clusters.operated import OperatedCluster
 
@@ -146,3 +147,18 @@ async def test_a_vm_does_not_migrate_without_a_volume_whose_attach_has_failed(
     await cluster.run("vm update web --volume web-data --no-wait")
     assert "web-data is not attached" in await cluster.run("vm migrate web", code=1)
     assert cluster.read("web") == data
+
+
+async def test_a_drill_of_a_backup_that_is_deleted_meanwhile_has_no_verdict(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_vm("web")
+    backup, check = await cluster.client.backup_vm("web"), RestoreWriter.check
+
+    async def delete_backup(writer: RestoreWriter) -> None:
+        await cluster.client.delete_vm_backups([backup.id])
+        await check(writer)
+
+    monkeypatch.setattr(RestoreWriter, "check", delete_backup)
+    assert "deleted while it was being read" in await cluster.run("vm backup drill web", code=None)
+    assert not cluster.state.drills
