@@ -58,18 +58,10 @@ def main() -> None:
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
     if arguments.renew_certificate is not None:
         sys.exit(_renew_certificate(loaded, arguments.renew_certificate, arguments.token_file))
-    if arguments.recover or arguments.restore:
-        from blixard.daemon.cluster.recovery_prompts import run_recovery  # noqa: PLC0415 - rarely needed
-
-        sys.exit(
-            run_recovery(
-                loaded.settings,
-                arguments.restore,
-                yes=arguments.yes,
-                keys=arguments.keys,
-                rehearsal=arguments.rehearsal,
-            )
-        )
+    if arguments.rejoin is not None:
+        sys.exit(_rejoin(loaded, arguments.rejoin, arguments.token_file))
+    if arguments.recover or arguments.restore or arguments.rebuild:
+        sys.exit(_recover(loaded, arguments))
     with asyncio.Runner(
         loop_factory=_event_loop_factory(loaded.settings.node.event_loop)
     ) as runner:
@@ -89,9 +81,45 @@ def _parse_arguments() -> argparse.Namespace:
     if arguments.rehearsal and not arguments.keys:
         # With a node's whole pki directory, this host would displace that node on its relays.
         parser.error("--rehearsal requires --keys")
-    if (arguments.renew_certificate is None) != (arguments.token_file is None):
+    if arguments.dry_run and not arguments.rebuild:
+        parser.error("--dry-run requires --rebuild")
+    if arguments.rejoin is not None:
+        if arguments.token_file is None:
+            parser.error("--rejoin requires --token-file")
+    elif (arguments.renew_certificate is None) != (arguments.token_file is None):
         parser.error("--renew-certificate and --token-file require each other")
     return arguments
+
+
+def _recover(loaded: LoadedSettings, arguments: argparse.Namespace) -> int:
+    from blixard.daemon.cluster import recovery_prompts  # noqa: PLC0415 - rarely needed
+
+    if arguments.dry_run:
+        return recovery_prompts.print_rebuild_plan(loaded.settings)
+    return recovery_prompts.run_recovery(
+        loaded.settings,
+        arguments.restore,
+        yes=arguments.yes,
+        keys=arguments.keys,
+        rehearsal=arguments.rehearsal,
+        rebuild=arguments.rebuild,
+    )
+
+
+def _rejoin(loaded: LoadedSettings, addresses: list[str], file: str) -> int:
+    from blixard.daemon.cluster.rebuild import rejoin  # noqa: PLC0415 - slow import
+
+    try:
+        identity = asyncio.run(rejoin(loaded.settings, addresses, _read_token(file)))
+    except (BlixardError, OSError, ValueError) as error:
+        sys.stderr.write(f"blixardd: the host did not join: {error}\n")
+        return EXIT_FAILED
+    sys.stdout.write(f"{identity.name} has joined: start the daemon\n")
+    return 0
+
+
+def _read_token(file: str) -> str:
+    return (sys.stdin.read() if file == "-" else read_text(Path(file))).strip()
 
 
 def _renew_certificate(loaded: LoadedSettings, addresses: list[str], file: str) -> int:
@@ -99,9 +127,8 @@ def _renew_certificate(loaded: LoadedSettings, addresses: list[str], file: str) 
     from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - slow import
 
     try:
-        token = sys.stdin.read() if file == "-" else read_text(Path(file))
         joiner = Joiner(loaded.settings, old_cluster_id="")
-        identity = asyncio.run(joiner.renew(addresses, token.strip()))
+        identity = asyncio.run(joiner.renew(addresses, _read_token(file)))
     except (BlixardError, OSError, ValueError) as error:
         print(f"blixardd: the certificate was not renewed: {error}", file=sys.stderr)  # noqa: T201
         return EXIT_FAILED
@@ -185,6 +212,23 @@ def build_parser() -> argparse.ArgumentParser:
         ),
     )
     recovery_options.add_argument(
+        "--rebuild",
+        action="store_true",
+        help=(
+            "recover from the loss of all Raft logs without a state backup: force a new cluster "
+            "from the descriptions of this host's data, and exit"
+        ),
+    )
+    recovery_options.add_argument(
+        "--rejoin",
+        nargs="*",
+        metavar="HOST:PORT",
+        help=(
+            "on a host that has lost its Raft log: join the rebuilt or restored cluster through a "
+            "node such as node1:8001, and exit"
+        ),
+    )
+    recovery_options.add_argument(
         "--renew-certificate",
         nargs="*",
         metavar="HOST:PORT",
@@ -196,7 +240,13 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument(
         "--token-file",
         metavar="FILE",
-        help="with --renew-certificate: a file with an enrolment token, or - for standard input",
+        help=(
+            "with --renew-certificate or --rejoin: a file with an enrolment token, or - for "
+            "standard input"
+        ),
+    )
+    parser.add_argument(
+        "--dry-run", action="store_true", help="with --rebuild: only print this host's plan as JSON"
     )
     parser.add_argument(
         "--keys",
@@ -213,7 +263,9 @@ def build_parser() -> argparse.ArgumentParser:
         ),
     )
     parser.add_argument(
-        "--yes", action="store_true", help="skip the confirmation of --recover and --restore"
+        "--yes",
+        action="store_true",
+        help="skip the confirmation of --recover, --restore and --rebuild",
     )
     parser.add_argument("--version", action="version", version=f"blixardd {__version__}")
     return parser

@@ -38,6 +38,7 @@ def calls_without_environment(tasks: list[dict[str, Any]]) -> Iterator[str]:
         "live_import",
         "maintenance_lock",
         "node",
+        "rebuild_cluster",
         "recover_site",
         "rolling_migration",
     ],

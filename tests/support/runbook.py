@@ -7,6 +7,7 @@ import re
 import shlex
 import shutil
 
+from blixard.daemon.cluster.rebuild import rejoin
 from blixard.daemon.cluster.recovery_prompts import run_recovery
 from blixard.daemon.main import build_parser
 from tests.support.clusters.operated import OperatedCluster
@@ -50,11 +51,20 @@ async def _run_line(cluster: OperatedCluster, line: str, node: str) -> None:
             if arguments[:3] == ["cluster", "recovery", "plan"]:
                 arguments += ["--settings", str(host.settings_file)]
             await cluster.run(shlex.join(arguments), node=node)
+        case ["blixardd", "--rejoin", "node1:8001", "--token-file", "token"]:
+            seed, (token, _) = cluster["node1"].daemon, await cluster.client.create_enrolment()
+            assert seed
+            await rejoin(host.load_settings(), [seed.addresses["https"]], token)
         case ["blixardd", *arguments]:
             options, settings = build_parser().parse_args(arguments), host.load_settings()
-            assert options.recover or options.restore, line
+            assert options.recover or options.restore or options.rebuild, line
             exit_code = await asyncio.to_thread(
-                run_recovery, settings, options.restore, yes=True, keys=options.keys
+                run_recovery,
+                settings,
+                options.restore,
+                yes=True,
+                keys=options.keys,
+                rebuild=options.rebuild,
             )
             assert exit_code == 0, line
         case ["systemctl", "stop", "blixardd"]:

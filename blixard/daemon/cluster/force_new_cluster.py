@@ -186,16 +186,28 @@ def prepare_from_backup(
         last_entry = SnapshotMeta(store.last_index(), store.term(store.last_index()))
         store.close()
     if identity is None or identity.cluster_id != state.cluster_id:
-        local_member = state.members.get(name)
-        member_id = (
-            secrets.randbelow(MEMBER_ID_MAX) + 1 if local_member is None else local_member.id
-        )
-        identity = Identity(cluster_id=state.cluster_id, node_id=member_id, incarnation=0)
+        identity = _identity_in(state, name)
     data_dir.mkdir(mode=0o711, parents=True, exist_ok=True)  # if the daemon has never run here
     audit_log = _open_audit_log(settings)
     return _prepare(
         settings, audit_log, "restore", identity, now_ms=now_ms, last_entry=last_entry, state=state
     )
+
+
+def prepare_without_log(
+    settings: Settings, method: str, state: ClusterState, now_ms: int
+) -> PreparedRecovery:
+    """Prepare recovery from a given state, on a host that has no Raft log."""
+    identity, audit_log = _identity_in(state, settings.node.name), _open_audit_log(settings)
+    return _prepare(
+        settings, audit_log, method, identity, now_ms=now_ms, last_entry=SnapshotMeta(), state=state
+    )
+
+
+def _identity_in(state: ClusterState, name: str) -> Identity:
+    member = state.members.get(name)
+    member_id = secrets.randbelow(MEMBER_ID_MAX) + 1 if member is None else member.id
+    return Identity(cluster_id=state.cluster_id, node_id=member_id, incarnation=0)
 
 
 def backup_bytes_max() -> int:

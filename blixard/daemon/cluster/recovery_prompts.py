@@ -1,4 +1,4 @@
-"""Prints the warnings and confirmation prompt of ``blixardd --recover`` and ``--restore``."""
+"""Prints the warnings and the prompt of ``blixardd --recover``, ``--restore`` and ``--rebuild``."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
+
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.force_new_cluster import (
     PreparedRecovery,
@@ -14,9 +16,11 @@ from blixard.daemon.cluster.force_new_cluster import (
     prepare_from_backup,
     prepare_from_log,
 )
+from blixard.daemon.cluster.rebuild import examine_host, prepare_rebuild
 from blixard.daemon.cluster.saved_keys import install_keys, read_saved_keys, saved_ca_warning
 from blixard.daemon.cluster.witness import joined_as_witness
 from blixard.model.errors import BlixardError
+from blixard.scheduler.recovery.rebuild import RebuildPlan, plan_rebuild
 
 _ONLY_VOTER = "{name} will become the only voter of cluster {cluster}.\n"
 _OTHER_NODES = (
@@ -49,6 +53,7 @@ def run_recovery(
     yes: bool,
     keys: Path | None = None,
     rehearsal: bool = False,
+    rebuild: bool = False,
 ) -> int:
     """Prepare the recovery, ask for confirmation, apply it, and return the exit code."""
     if settings.consensus.engine == "etcd":
@@ -67,12 +72,18 @@ def run_recovery(
         if finish_interrupted_recovery(data_dir):
             _print_stderr("completed an interrupted recovery: start the daemon")
             return 0
-        if backup is None:
+        if rebuild:
+            host = examine_host(settings)
+            recovery = prepare_rebuild(settings, host, now_ms)
+            warning = _rebuild_warning(plan_rebuild(host))
+        elif backup is None:
             recovery = prepare_from_log(settings, now_ms)
+            warning = recovery_warning(recovery)
         else:
             recovery = prepare_from_backup(settings, backup, now_ms, rehearsal=rehearsal)
+            warning = _restore_warning(recovery)
         saved_keys = None if keys is None else read_saved_keys(keys, recovery.state)
-        _print_stderr(recovery_warning(recovery) if backup is None else _restore_warning(recovery))
+        _print_stderr(warning)
         if saved_keys is not None:
             _print_stderr(saved_ca_warning(saved_keys, recovery.state))
         if not yes and not _confirm():
@@ -87,6 +98,17 @@ def run_recovery(
     _print_stderr(
         "done: start the daemon" + (f". The old log is kept in {old_log}" if old_log else "")
     )
+    return 0
+
+
+def print_rebuild_plan(settings: Settings) -> int:
+    """Print this host's plan as JSON, and return the exit code."""
+    try:
+        plan = plan_rebuild(examine_host(settings))
+    except (BlixardError, OSError) as error:
+        _print_stderr(f"blixardd: error: {error}")
+        return 1
+    sys.stdout.write(f"{msgspec.json.format(msgspec.json.encode(plan)).decode()}\n")
     return 0
 
 
@@ -108,6 +130,19 @@ def _restore_warning(recovery: PreparedRecovery) -> str:
     if recovery.state.is_rehearsal:
         return _REHEARSAL_WARNING.format(name=recovery.node, cluster=recovery.identity.cluster_id)
     return recovery_warning(recovery, _RESTORE_WARNING)
+
+
+def _rebuild_warning(plan: RebuildPlan) -> str:
+    sections = {
+        "This host gives back:": plan.recovered,
+        "This data has no description, and is kept without a record:": plan.unknown,
+        "Stop these nodes now. They give back their VMs after 'blixardd --rejoin':": sorted(
+            plan.members.keys() - {plan.node}
+        ),
+        "This is lost, unless you use a state backup or another node's log instead:": plan.losses,
+    }
+    lists = ("\n  ".join((title, *lines)) for title, lines in sections.items() if lines)
+    return _ONLY_VOTER.format(name=plan.node, cluster=plan.cluster_id) + "\n".join(lists)
 
 
 def _confirm() -> bool:

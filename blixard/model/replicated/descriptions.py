@@ -20,6 +20,7 @@ from blixard.model.pool import PoolRecord
 from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.devices import DeviceClassRecord
+from blixard.model.replicated.members import MemberRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.replicated.stored_spec import stored
 from blixard.model.security_group import SecurityGroupRecord
@@ -71,7 +72,10 @@ def local_name(ref: DataRef, cluster_id: str) -> str:
 
 
 class SharedRecords(Value, frozen=True):
-    """The records that VMs refer to or are restricted by, without the reports of nodes."""
+    """The records that VMs refer to or are restricted by, without the reports of nodes.
+
+    Only a rebuild reads the last three fields, to know which hosts to await and which to refuse.
+    """
 
     pools: tuple[PoolRecord, ...] = ()
     networks: tuple[NetworkRecord, ...] = ()
@@ -83,6 +87,9 @@ class SharedRecords(Value, frozen=True):
     policies: tuple[PolicyRecord, ...] = ()
     quotas: tuple[QuotaRecord, ...] = ()
     vm_retention_seconds: int = 0
+    nodes: tuple[str, ...] = ()
+    members: tuple[MemberRecord, ...] = ()
+    removed_members: tuple[int, ...] = ()
 
 
 class Description(Value, frozen=True, omit_defaults=True):

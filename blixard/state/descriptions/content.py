@@ -15,6 +15,7 @@ from blixard.model.replicated.descriptions import (
     Description,
     SharedRecords,
 )
+from blixard.model.replicated.members import MemberRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.state.cluster import ClusterState
@@ -110,6 +111,11 @@ def shared_records(state: ClusterState) -> SharedRecords:
         policies=_by_key(state.policies),
         quotas=_by_key(state.quotas),
         vm_retention_seconds=state.vm_retention_seconds,
+        nodes=tuple(sorted(state.nodes)),
+        members=tuple(
+            MemberRecord(each.name, each.id, each.role) for each in _by_key(state.members)
+        ),
+        removed_members=tuple(sorted(state.removed_members)),
     )
 
 

@@ -140,11 +140,10 @@ async def lose_all_logs(site: Site, blocks: list[str]) -> None:
         site.destroy_log(name)
     site.write_unsaved(*site.data)
     await run_blocks(cluster, *blocks)
-    lines = command_blocks("#a-node-has-lost-its-raft-log")[0].splitlines(keepends=True)
+    _rebuild, rejoin = command_blocks("rebuild.md#without-ansible")
     for name in ("node2", "node3"):
-        steps = (line.replace("node3", name) for line in lines if "# on node3" in line)
-        await run_blocks(cluster, *steps)
-        await cluster.join(name)
+        shutil.rmtree(cluster[name].data_dir / "raft")
+        await run_blocks(cluster, rejoin.replace("node2", name))
     await site.finish_recovery()
 
 
