@@ -46,6 +46,7 @@ class SecretBox:
         # Any user who creates a VM can obtain the fingerprint (an HMAC) of an arbitrary text. If
         # fingerprints and tickets used the same key, that user could forge ticket signatures.
         self._ticket_key = _derive(root, b"ticket")
+        self._description_key = _derive(root, b"description")
         self._random = random
 
     def __repr__(self) -> str:
@@ -72,6 +73,11 @@ class SecretBox:
     def sign_ticket(self, data: bytes) -> bytes:
         """Return the signature of an encoded console ticket."""
         return hmac.digest(self._ticket_key, data, "sha256")
+
+    def sign_description(self, place: str, content: bytes) -> bytes:
+        """Return the signature (hex) of a description that is stored at `place` in a pool."""
+        signed = b"\0".join((place.encode(), content))
+        return hmac.digest(self._description_key, signed, "sha256").hex().encode()
 
     def seal(self, text: str, owner: str) -> Sealed:
         """Encrypt a text. Decryption requires the same `owner`."""

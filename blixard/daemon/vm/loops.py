@@ -123,7 +123,7 @@ class VmLoops:
             volumes=VolumeFiles(backend, pools, gate),
             pools=pools,
             descriptions=Descriptions(
-                settings.node.name, lambda: node.state, node.log_position, pools
+                settings.node.name, lambda: node.state, node.log_position, pools, secrets
             ),
             permits=self._permits,
             replicas=ReplicaStore(

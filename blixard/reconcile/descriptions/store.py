@@ -1,7 +1,12 @@
-"""Reads, writes and lists descriptions in a node's data directory and in its pools."""
+"""Reads, writes and lists descriptions in a node's data directory and in its pools.
+
+The catch-up turns descriptions into records, and others may be able to write to a pool. In a pool,
+a description therefore begins with a line that has its signature.
+"""
 
 from __future__ import annotations
 
+import hmac
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
@@ -23,6 +28,7 @@ from blixard.model.replicated.descriptions import (
     local_name,
 )
 from blixard.reconcile.pools.access import PoolAccess
+from blixard.security.secretbox import SecretBox
 
 T = TypeVar("T")
 
@@ -30,7 +36,8 @@ T = TypeVar("T")
 class DescriptionStore:
     """Has no state of its own. Methods raise BlixardError, and give up on a pool that hangs."""
 
-    def __init__(self, pools: PoolAccess) -> None:
+    def __init__(self, pools: PoolAccess, secrets: SecretBox) -> None:
+        self._secrets = secrets
         self._pools = pools
 
     async def read(self, ref: DataRef) -> Description | None:
@@ -49,6 +56,7 @@ class DescriptionStore:
         if ref.pool:
             pool = await self._available_pool(ref.pool)
             driver, run = self._pools.drivers.of_pool(pool.spec), partial(self._run, pool, ref)
+            content = content and b"\n".join((self._signature(pool, ref, content), content))
             await driver.save_description(pool, paths.node, ref.name, content, run)
         else:
             with file_errors("writing a description"):
@@ -99,7 +107,13 @@ class DescriptionStore:
 
     async def _read_in_pool(self, pool: PoolRecord, ref: DataRef) -> Description | None:
         driver, run = self._pools.drivers.of_pool(pool.spec), partial(self._run, pool, ref)
-        return decode(await driver.load_description(pool, self._pools.paths.node, ref.name, run))
+        stored = await driver.load_description(pool, self._pools.paths.node, ref.name, run)
+        signature, _, content = stored.partition(b"\n")
+        is_authentic = hmac.compare_digest(signature, self._signature(pool, ref, content))
+        return decode(content) if is_authentic else None
+
+    def _signature(self, pool: PoolRecord, ref: DataRef, content: bytes) -> bytes:
+        return self._secrets.sign_description(f"{pool.id}/{ref.name}", content)
 
     async def _available_pool(self, name: str) -> PoolRecord:
         pool = self._pools.paths.state.pools.get(name)

@@ -23,6 +23,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
 from blixard.reconcile.descriptions.store import DescriptionStore
 from blixard.reconcile.pools.access import PoolAccess
+from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions import content, history
 from blixard.state.pools.disks import is_shared
@@ -44,8 +45,9 @@ class Descriptions:
         state: Callable[[], ClusterState],
         position: Callable[[], DataVersion],
         pools: PoolAccess,
+        secrets: SecretBox,
     ) -> None:
-        self.store = DescriptionStore(pools)
+        self.store = DescriptionStore(pools, secrets)
         self.position = position
         self.on_pending: Callable[[DataRef, str], None] = lambda ref, volume_name: None
         self._node = node

@@ -6,6 +6,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.stray_data import make_newer, only_entry, stray_replica, surviving
@@ -114,7 +115,9 @@ async def test_record_does_not_destroy_newer_data(cluster: OperatedCluster, comm
 async def test_deletion_of_a_newer_shared_volume_continues(cluster: OperatedCluster) -> None:
     await cluster.add_shared_pool()
     await cluster.run("volume create data --size 1MiB --pool shared")
-    make_newer(cluster.root / "shared", "volume")
+    store = cluster["node1"].context.guest_ports().descriptions.store
+    (found,) = await store.scan("shared")
+    await store.write(found.ref, replace(found.description, cluster_id="another"))
     await cluster.run("volume delete data --no-wait")
     entry = await only_entry(cluster)
     await cluster.follow("deletion_refused", f"trash/{entry.id}", "trash add")

@@ -18,7 +18,7 @@ from tests.support.clusters.operated import OperatedCluster
 def stored(cluster: OperatedCluster, name: str) -> dict[str, Description | None]:
     """Return the descriptions with a name, by host or pool."""
     return {
-        path.relative_to(cluster.root).parts[0]: decode(path.read_bytes())
+        path.relative_to(cluster.root).parts[0]: decode(path.read_bytes().splitlines()[-1])
         for path in cluster.root.glob(f"*/*/descriptions/{name}.json")
     }
 

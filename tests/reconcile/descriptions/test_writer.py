@@ -49,6 +49,12 @@ async def delete(hosts: Hosts, vm: VmRecord) -> None:
     await hosts.until(lambda: vm.uuid not in hosts.state.vms)
 
 
+async def add_pool(hosts: Hosts, path: Path) -> None:
+    spec = PoolSpec(name="fast", path=str(path), plain_directory=True)
+    hosts.commit(PutPool(spec=spec, id="a" * 16))
+    await hosts.until(lambda: bool(hosts.state.pools["fast"].verified))
+
+
 def test_volatile_fields_exist() -> None:
     assert set(VmRecord.__struct_fields__) > VOLATILE_VM_FIELDS
 
@@ -124,9 +130,7 @@ async def test_a_write_that_hangs_in_a_pool_blocks_no_step(
     released, save = threading.Event(), description_files.save
     monkeypatch.setattr("blixard.reconcile.descriptions.writer.POOL_WAIT_SECONDS", 0.05)
     monkeypatch.setattr(description_files, "save", hang)
-    spec = PoolSpec(name="fast", path=str(tmp_path), plain_directory=True)
-    hosts.commit(PutPool(spec=spec, id="a" * 16))
-    await hosts.until(lambda: bool(hosts.state.pools["fast"].verified))
+    await add_pool(hosts, tmp_path)
     try:
         vm = await hosts.vm(pool="fast")
         change(hosts, vm, spec=replace(vm.spec, description="latest"))
@@ -135,5 +139,21 @@ async def test_a_write_that_hangs_in_a_pool_blocks_no_step(
         released.set()
     await until(
         lambda: hosts["n1"].vm_ports.descriptions.store.scan("fast"),
-        holds=lambda found: found[0].description.vm.spec.description == "latest",
+        holds=lambda found: (
+            (latest := found[0].description) and latest.vm.spec.description == "latest"
+        ),
     )
+
+
+async def test_a_forged_description_in_a_pool_is_ignored(hosts: Hosts, tmp_path: Path) -> None:
+    await hosts["n1"].descriptions.close()
+    await add_pool(hosts, tmp_path)
+    vm, ports = await hosts.vm(pool="fast"), hosts["n1"].vm_ports
+    ref, other = (DataRef(DataKind.VM, key, "fast") for key in (vm.uuid, "other"))
+    assert await ports.descriptions.store.read(ref)
+    layout = ports.pools.paths.layout("fast")
+    signed = layout.description(ref.name).read_bytes()
+    edited, unsigned = signed.replace(b"web1", b"web2"), signed.splitlines()[-1]
+    for place, content in ((ref, edited), (ref, unsigned), (other, signed)):
+        layout.description(place.name).write_bytes(content)
+        assert await ports.descriptions.store.read(place) is None

@@ -245,6 +245,7 @@ class Host:
             lambda: self.log.state,
             lambda: DataVersion(1, self.log.applied.value),
             pools,
+            SECRETS,
         )
         storage = Storage(self.backend, pools, descriptions)
         gate = make_gate(self.name, self.root, lambda: self.log.state, self.read_index, storage)
