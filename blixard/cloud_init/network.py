@@ -24,12 +24,17 @@ from blixard.cloud_init.yaml_nodes import (
 )
 from blixard.model.syntax import parse
 from blixard.model.syntax.text_files import unmarked, with_line_feeds
+from blixard.model.vm import NicSpec
+
+APPLY_AT_EVERY_BOOT = "#cloud-config\nupdates: {network: {when: [boot-new-instance, boot]}}\n"
+"""Vendor-data that lets a network-config change. A new instance ID would renew the host keys."""
 
 _IFUPDOWN_STANZA = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
 _EXPECTED_FORMAT = (
     "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
 )
 _ROUTE_METRIC = 100
+_GATEWAY_METRIC = 50
 _MAC_KEYS = ("macaddress", "mac_address")
 _KEYS = (
     *_MAC_KEYS,
@@ -157,25 +162,43 @@ def with_macs(text: str, macs: Mapping[str, str]) -> str:
     return pattern.sub(lambda match: macs[match[0].lower()], text)
 
 
-def dhcp_config(macs: Sequence[str], dns_servers: Sequence[str] = ()) -> str:
-    """Return a network-config that enables DHCP on every NIC.
+def generate_config(nics: Sequence[NicSpec], dns_servers: Sequence[str] = ()) -> str:
+    """Return a network-config that gives every NIC its static addresses, or else enables DHCP.
 
-    By default cloud-init brings up only one NIC. The first NIC keeps the default route, and boot
-    does not wait for the others, because their networks may have no DHCP server. `dns_servers`
-    replace the servers that DHCP offers.
+    By default cloud-init brings up only one NIC. The default route and `dns_servers` belong to the
+    first NIC with a gateway, or else to the first NIC. `dns_servers` replace those from DHCP.
     """
+    primary = next((index for index, nic in enumerate(nics) if nic.gateways), 0)
     devices = {}
-    for index, mac in enumerate(macs):
-        device: dict[str, object] = {"match": {"macaddress": mac}, "dhcp4": True}
-        overrides: dict[str, object] = {"use-dns": False} if dns_servers else {}
-        if index:
-            overrides["route-metric"] = _ROUTE_METRIC * (index + 1)
-        if overrides:
-            device["dhcp4-overrides"] = overrides
-        if index:
-            device["optional"] = True
-        elif dns_servers:
+    for index, nic in enumerate(nics):
+        device: dict[str, object] = {"match": {"macaddress": nic.mac}}
+        if nic.static_addresses:
+            device |= _static_settings(nic, index)
+        else:
+            device |= _dhcp_settings(index, uses_dns=not dns_servers)
+        if dns_servers and index == primary:
             device["nameservers"] = {"addresses": list(dns_servers)}
         devices[f"card{index}"] = device
     text: str = yaml.safe_dump({"version": 2, "ethernets": devices}, sort_keys=False)
     return text
+
+
+def _static_settings(nic: NicSpec, index: int) -> dict[str, object]:
+    # Only netplan understands "to: default", and "gateway4" is deprecated.
+    routes = [
+        {"to": "::/0" if ":" in via else "0.0.0.0/0", "via": via, "metric": _GATEWAY_METRIC + index}
+        for via in nic.gateways or ()
+    ]
+    return {"addresses": list(nic.static_addresses or ()), **({"routes": routes} if routes else {})}
+
+
+def _dhcp_settings(index: int, *, uses_dns: bool) -> dict[str, object]:
+    settings: dict[str, object] = {"dhcp4": True}
+    overrides: dict[str, object] = {} if uses_dns else {"use-dns": False}
+    if index:
+        overrides["route-metric"] = _ROUTE_METRIC * (index + 1)
+    if overrides:
+        settings["dhcp4-overrides"] = overrides
+    if index:  # The boot must not wait for a further network, which may have no DHCP server.
+        settings["optional"] = True
+    return settings

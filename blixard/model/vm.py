@@ -133,6 +133,7 @@ USER_NETWORK = "user"
 NAT_NETWORK = "nat"
 """A node-local network: guests and the host reach each other, and guests have outbound access."""
 BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
+STATIC_ADDRESSES_LEVEL = 22
 
 
 class NicSpec(Value, frozen=True):
@@ -145,12 +146,22 @@ class NicSpec(Value, frozen=True):
 
     `forwards` are the host ports that are forwarded to the interface; UNSET if there
     are none.
+
+    `static_addresses`, each with a prefix length, and `gateways` are what cloud-init configures in
+    the guest instead of DHCP. Both are UNSET if empty.
     """
 
     network: str = USER_NETWORK
     mac: str = ""
     address: str | UnsetType = UNSET
     forwards: tuple[Forward, ...] | UnsetType = UNSET
+    static_addresses: tuple[str, ...] | UnsetType = UNSET
+    gateways: tuple[str, ...] | UnsetType = UNSET
+
+    @property
+    def static_ips(self) -> tuple[str, ...]:
+        """The static addresses without their prefix lengths."""
+        return tuple(text.partition("/")[0] for text in self.static_addresses or ())
 
 
 class DiskSpec(Value, frozen=True):
@@ -244,7 +255,13 @@ class VmSpec(Value, frozen=True):
     def has_seed(self, *, has_user_data: bool) -> bool:
         """Return whether the guest sees a seed. A stored spec does not contain its user-data."""
         is_always = self.cloud_init_seed is CloudInitSeed.ALWAYS
-        return is_always or has_user_data or bool(self.network_config or self.dns_servers)
+        has_network_data = self.network_config or self.dns_servers or self.static_ips
+        return is_always or has_user_data or bool(has_network_data)
+
+    @property
+    def static_ips(self) -> tuple[str, ...]:
+        """The static addresses of all interfaces, without their prefix lengths."""
+        return tuple(ip for nic in self.nics for ip in nic.static_ips)
 
     @property
     def allowed_loss_seconds(self) -> int:

@@ -45,7 +45,14 @@ from blixard.model.replicated.levels import (
 )
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
-from blixard.model.vm import Autostart, CloudInitSeed, Firmware, Graphics, VmSpec
+from blixard.model.vm import (
+    STATIC_ADDRESSES_LEVEL,
+    Autostart,
+    CloudInitSeed,
+    Firmware,
+    Graphics,
+    VmSpec,
+)
 
 VCPUS_MAX = 255
 """Maximum number of vCPUs. For more, libvirt 9.0 requires the guest to have an IOMMU."""
@@ -310,6 +317,8 @@ FIELDS: tuple[Field, ...] = (
             "address, or an address is generated. The same applies to the IPv4 address on 'nat', "
             "which the guest gets by DHCP and keeps when the VM migrates. Forwards are TCP ports "
             "of the host, on 127.0.0.1 by default, that are forwarded to an interface on 'nat'. "
+            "On a bridge or VLAN, an interface can have static addresses and gateways, which "
+            "cloud-init applies at each start. "
             "Interfaces are added to and removed from a running guest immediately."
         ),
         example="[{network: user}]",
@@ -319,6 +328,7 @@ FIELDS: tuple[Field, ...] = (
         redefines=True,
         changes_from_level=2,
         group=Group.NETWORK,
+        takes_effect="immediately, but [static addresses](static-addresses.md) at the next start",
     ),
     Field(
         name="hostname",
@@ -926,10 +936,14 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.NAME_LIST,
         help=(
             "IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if "
-            "the VM has network_config."
+            "the VM has network_config. Only a VM with a static address can change them later."
         ),
         example="[192.0.2.53]",
-        change=Change.NEVER,
+        change=Change.REBOOT,
+        takes_effect=(
+            "at the next start, if the VM has a [static address](static-addresses.md). Otherwise "
+            "they cannot be changed"
+        ),
         maximum=3,
         since_level=DNS_SERVERS_LEVEL,
         group=Group.FIRST_BOOT,
@@ -1109,7 +1123,8 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.CHOICE,
         help=(
             "When the guest gets a cloud-init seed: always, or auto for only with user-data, a "
-            "network-config or DNS servers. An import selects auto, because a new seed makes "
+            "network-config, DNS servers or a static address. "
+            "An import selects auto, because a new seed makes "
             "cloud-init replace the guest's addresses and SSH host keys. A clone does not inherit "
             "the setting."
         ),
@@ -1148,6 +1163,9 @@ def required_levels(spec: VmSpec) -> list[tuple[str, int]]:
     for position, disk in enumerate(spec.disks):
         if disk.bus:
             levels.append((f"spec.disks[{position}].bus", VOLUME_BUS_LEVEL))
+    for position, nic in enumerate(spec.nics):
+        if nic.static_addresses:
+            levels.append((f"spec.nics[{position}].static_addresses", STATIC_ADDRESSES_LEVEL))
     return levels
 
 
@@ -1168,6 +1186,10 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
         return Change.LIVE
     if field.name == "disks" and _has_attachment_change(old, new):
         return Change.REBOOT
+    if field.name == "nics" and _has_static_change(old, new):
+        return Change.REBOOT
+    if field.name == "dns_servers" and not (old.static_ips or new.static_ips):
+        return Change.NEVER  # cloud-init configures such a guest's network only once
     if field.name == "drivers" and not old.drivers:
         return Change.REBOOT  # the guest has no second drive yet
     return field.change
@@ -1178,6 +1200,16 @@ def redefines(field: Field, old: VmSpec, new: VmSpec) -> bool:
     if field.name == "disks" and _defined_disks(old) == _defined_disks(new):
         return False  # only sizes differ
     return field.redefines or change_of(field, old, new) is Change.REBOOT
+
+
+def _has_static_change(old: VmSpec, new: VmSpec) -> bool:
+    """Return whether an interface of `new` has other static settings than before."""
+
+    def settings(spec: VmSpec) -> dict[str, tuple[str, ...]]:
+        return {n.mac: (*(n.static_addresses or ()), *(n.gateways or ())) for n in spec.nics}
+
+    before = settings(old)
+    return any(before.get(mac, ()) != after for mac, after in settings(new).items())
 
 
 def _defined_disks(spec: VmSpec) -> list[tuple[str, tuple[bool, DiskBus]]]:

@@ -7,7 +7,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.cloud_init.network import dhcp_config, problems, static_addresses, with_macs
+from blixard.cloud_init.network import generate_config, problems, static_addresses, with_macs
+from blixard.model.vm import NicSpec
 
 V1 = """\
 version: 1
@@ -74,7 +75,7 @@ def test_config_that_cloud_init_ignores_is_reported_with_its_line(
 def test_static_addresses_are_extracted() -> None:
     assert static_addresses(V1) == {"10.0.0.5"}
     assert static_addresses(V2) == {"10.0.0.5", "2001:db8::5", "10.1.0.5"}
-    for text in ("", "version: 2\nethernets: [\n", dhcp_config(["52:54:00:00:00:01"])):
+    for text in ("", "version: 2\nethernets: [\n", generate_config([NicSpec()])):
         assert static_addresses(text) == frozenset()
 
 
@@ -87,7 +88,7 @@ def test_only_macs_are_replaced_regardless_of_case() -> None:
 
 def test_every_interface_uses_dhcp_and_the_first_has_the_default_route() -> None:
     macs = ["52:54:00:00:00:01", "52:54:00:00:00:02", "52:54:00:00:00:03"]
-    text = dhcp_config(macs)
+    text = generate_config([NicSpec(mac=mac) for mac in macs])
     assert problems(text) == ()
     interfaces = list(yaml.safe_load(text)["ethernets"].values())
     assert [interface["match"]["macaddress"] for interface in interfaces] == macs

@@ -779,6 +779,8 @@ async def ended_tokens(node: InProcessNode) -> None:
 async def dns_servers(node: InProcessNode) -> None:
     """Create a VM with its own DNS servers."""
     await node.apply("resolves", image="tiny:1", memory_mib=64, dns_servers=("192.0.2.53",))
+    static = NicSpec("lan", static_addresses=("192.0.2.21/24",), gateways=("192.0.2.1",))
+    await node.apply("resolves", nics=(static,), dns_servers=("192.0.2.35",))
     await node.wait("resolves", WaitCondition.DEFINED)
 
 

@@ -211,8 +211,9 @@ def _format_forwards(spec: VmSpec) -> list[str]:
 
 
 def format_interface(nic: NicSpec) -> str:
-    """Format an interface: its network, its MAC, and its address if the cluster assigned one."""
-    return " ".join(filter(None, (nic.network, nic.mac, nic.address or "")))
+    """Format an interface: its network, its MAC, and its assigned or static addresses."""
+    static = (*(nic.static_addresses or ()), *(f"via {via}" for via in nic.gateways or ()))
+    return " ".join(filter(None, (nic.network, nic.mac, nic.address or "", *static)))
 
 
 def format_volume(disk: DiskSpec) -> str:

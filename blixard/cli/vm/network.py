@@ -27,9 +27,15 @@ def parse_nic(text: str) -> NicSpec:
         if key in {"forward", "forwards"}:
             nic = replace(nic, forwards=(*(nic.forwards or ()), parse_forward(value)))
             continue
+        if key == "static_addresses" or (key == "address" and "/" in value):
+            nic = replace(nic, static_addresses=(*(nic.static_addresses or ()), value))
+            continue
+        if key in {"gateway", "gateways"}:
+            nic = replace(nic, gateways=(*(nic.gateways or ()), value))
+            continue
         if not equals or key not in NicSpec.__struct_fields__:
             raise typer.BadParameter(
-                f"{text!r}: use one or more of network=NAME,mac=MAC,address=ADDRESS"
+                f"{text!r}: use one or more of network=NAME,mac=MAC,address=ADDRESS,gateway=ADDRESS"
             )
         nic = replace(nic, **{key: parse.mac(value) if key == "mac" else value})
     return nic
@@ -53,7 +59,9 @@ Nics = Annotated[
         "--nic",
         parser=parse_nic,
         metavar="network=NAME,mac=MAC,address=ADDRESS",
-        help=f"{field_help('nics')} Give one --nic for every interface of the VM. Example: "
-        "--nic network=nat,forward=2222:22 --nic network=lan,mac=52:54:00:12:34:56.",
+        help=f"{field_help('nics')} Give one --nic for every interface of the VM. An address with "
+        "a prefix length is static. Repeat address= and gateway= for IPv6. Example: "
+        "--nic network=nat,forward=2222:22 "
+        "--nic network=lan,address=192.0.2.21/24,gateway=192.0.2.1.",
     ),
 ]

@@ -67,6 +67,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
     :param user_data: text of ``user-data``; may contain secrets.
     :param network_config: text of ``network-config``; if empty, the file is omitted.
+    :param vendor_data: text of ``vendor-data``; if empty, the file is omitted.
     :param is_attached: whether the guest sees the seed. The ISO is written in either case, because
         a running guest or a memory snapshot can still have the disk.
     """
@@ -76,6 +77,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     instance_id: str
     user_data: str
     network_config: str = ""
+    vendor_data: str = ""
     is_attached: bool = True
 
 

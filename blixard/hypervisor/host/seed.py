@@ -42,6 +42,8 @@ def seed_files(seed: Seed) -> dict[str, bytes]:
     }
     if seed.network_config:
         files["network-config"] = seed.network_config.encode()
+    if seed.vendor_data:
+        files["vendor-data"] = seed.vendor_data.encode()
     return files
 
 

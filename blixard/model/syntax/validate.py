@@ -19,6 +19,7 @@ from blixard.model.forward import FORWARDS
 from blixard.model.hardware import BootDevice
 from blixard.model.placement import PlacementSpec
 from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
+from blixard.model.syntax import static_addresses
 from blixard.model.syntax.parse import MAC_PATTERN
 from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, optional, or_empty
 from blixard.model.tenant import SHARED
@@ -240,8 +241,10 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
             raise no_addresses_error(nic.network, f"{where}.address")
         if nic.forwards and nic.network == USER_NETWORK:
             raise no_forwards_error(nic.network, f"{where}.forwards")
+        static_addresses.check_gateways_reachable(nic, f"{where}.gateways")
+        static = (("static_addresses", ip) for ip in static_addresses.canonical(nic).static_ips)
         ports = (("forwards", f"port {forward.host_port}") for forward in nic.forwards or ())
-        for name, value_ in (("mac", nic.mac), ("address", nic.address or ""), *ports):
+        for name, value_ in (("mac", nic.mac), ("address", nic.address or ""), *static, *ports):
             if value_ and value_ in used_values:
                 raise invalid(f"{where}.{name}", f"{value_} is given twice: it must be unique")
             used_values.add(value_)
@@ -261,7 +264,8 @@ def no_addresses_error(network: str, field: str) -> BlixardError:
     return invalid(
         field,
         "the cluster assigns addresses only on network nat and on VXLAN networks with a subnet, "
-        f"not on network {network}",
+        f"not on network {network}: on a bridge or VLAN, give a static address with its prefix "
+        "length, such as 192.0.2.21/24",
     )
 
 
@@ -465,6 +469,7 @@ NIC: Mapping[str, Rule] = {
     "mac": optional(_string_rule(mac, MAC_PATTERN)),
     "address": optional(_string_rule(nat_address, _IPV4.pattern)),
     "forwards": FORWARDS,
+    **static_addresses.RULES,
 }
 NETWORKS = Rule(
     _check_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords}

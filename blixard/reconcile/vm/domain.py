@@ -6,7 +6,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.cloud_init.network import dhcp_config
+from blixard.cloud_init.network import APPLY_AT_EVERY_BOOT, generate_config
 from blixard.hypervisor.contract.backend import (
     Cdrom,
     Disk,
@@ -58,6 +58,7 @@ def build_domain(
             instance_id=record.uuid,
             user_data=user_data,
             network_config=spec.network_config or _default_network_config(spec),
+            vendor_data=APPLY_AT_EVERY_BOOT if spec.static_ips else "",
             is_attached=spec.has_seed(has_user_data=bool(record.user_data_fingerprint)),
         ),
         nics=tuple(
@@ -134,8 +135,7 @@ def _default_network_config(spec: VmSpec) -> str:
     """Return the default network-config for a VM that has none.
 
     A single interface needs no network-config, because the image and cloud-init bring that
-    interface up automatically, unless the VM has its own DNS servers.
+    interface up automatically, unless the VM has its own DNS servers or a static address.
     """
-    macs = [nic.mac for nic in spec.nics]
-    is_needed = len(macs) > 1 or (macs and spec.dns_servers)
-    return dhcp_config(macs, spec.dns_servers) if is_needed else ""
+    is_needed = len(spec.nics) > 1 or (spec.nics and spec.dns_servers) or spec.static_ips
+    return generate_config(spec.nics, spec.dns_servers) if is_needed else ""

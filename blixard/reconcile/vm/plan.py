@@ -19,6 +19,7 @@ from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmState
 from blixard.reconcile.vm.domain_names import substitute_name
 from blixard.reconcile.vm.memory import memory_mismatch_message
+from blixard.reconcile.vm.reported_addresses import reported_addresses
 from blixard.reconcile.vm.status import derive_status
 
 ACPI_REPEAT_SECONDS = 5.0
@@ -299,14 +300,13 @@ def observation_report(record: VmRecord, observed: Observation, *, done: bool) -
     old = record.report
     on = not is_off(observed)
     state, message = derive_status(record, observed)
+    boot_revision = observed.boot_revision or old.boot_revision or observed.revision
     return VmReport(
         state=state,
         message=message or memory_mismatch_message(record, observed),
-        addresses=observed.addresses if on else (),
+        addresses=reported_addresses(record, observed, boot_revision) if on else (),
         power_generation=record.power_generation if done else old.power_generation,
-        boot_revision=(observed.boot_revision or old.boot_revision or observed.revision)
-        if on
-        else 0,
+        boot_revision=boot_revision if on else 0,
         console_offset=old.console_offset,
         agent_connected=True if on and observed.agent_connected else UNSET,
         vcpus=UNSET if observed.vcpus is None else observed.vcpus,

@@ -15,7 +15,7 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.standby import Protect
-from blixard.model.vm import USER_NETWORK, Autostart, VmSpec
+from blixard.model.vm import USER_NETWORK, Autostart, NicSpec, VmSpec
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.drills import results_of
@@ -47,10 +47,7 @@ def temporary_spec(original: VmSpec, name: str, original_name: str) -> VmSpec:
         original,
         description=f"Temporary VM of a restore drill of {original_name}",
         labels={},
-        nics=tuple(
-            replace(nic, network=USER_NETWORK, address=UNSET, forwards=UNSET)
-            for nic in original.nics
-        ),
+        nics=tuple(NicSpec(USER_NETWORK, nic.mac) for nic in original.nics),
         disks=tuple(
             replace(disk, volume=f"{name}-{number}")
             for number, disk in enumerate(original.disks, 1)

@@ -72,7 +72,7 @@ def release_unavailable_addresses(
     """Remove an interface's address and forwarded ports if they are unavailable on `node`."""
     nics, warnings = list(spec.nics), []
     for position, nic in enumerate(spec.nics):
-        if not (nic.address or nic.forwards):
+        if not (nic.address or nic.static_addresses or nic.forwards):
             continue
         try:
             check_nics(state, state.nodes[node], None, [nic])

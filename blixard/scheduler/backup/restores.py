@@ -74,6 +74,8 @@ def adapt_spec(
         hostname=hostname,
         nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),
     )
+    if replaced_spec is not None and replaced_spec.static_ips:
+        spec = replace(spec, dns_servers=replaced_spec.dns_servers)
     warnings += identity.copy_warnings(backup_spec, spec)
     if (
         replaced_vm is not None
@@ -182,6 +184,7 @@ def identity_warnings(old: Sequence[NicSpec], new: Sequence[NicSpec]) -> tuple[s
     """Warn about the addresses and ports that a deleted VM loses if it is restored as a new VM."""
     kept = {nic.address for nic in new}
     lost = [f"address {nic.address}" for nic in old if nic.address and nic.address not in kept]
+    lost += [f"address {ip}" for nic in old for ip in nic.static_ips]
     lost += [f"forwarded port {forward.listener}" for nic in old for forward in nic.forwards or ()]
     warning = (
         f"the restored VM is a new VM, without the original's {', '.join(lost)}: to keep the "
@@ -213,9 +216,15 @@ def _adapt_nics(
     if not keep_identity:  # the VM that was backed up may still use the backup's MACs
         return tuple(replace(nic, address=nic.address or UNSET) for nic in replaced_vm.spec.nics)
     # An address in the backup may now belong to another VM or to another node's subnet.
-    addresses = {(nic.mac, nic.network): nic.address or UNSET for nic in replaced_vm.spec.nics}
+    current = {
+        (nic.mac, nic.network): replace(nic, address=nic.address or UNSET)
+        for nic in replaced_vm.spec.nics
+    }
     return tuple(
-        replace(nic, address=addresses.get((nic.mac, nic.network), UNSET)) for nic in backup_nics
+        replace(current[nic.mac, nic.network], forwards=nic.forwards)
+        if (nic.mac, nic.network) in current
+        else replace(nic, address=UNSET)
+        for nic in backup_nics
     )
 
 

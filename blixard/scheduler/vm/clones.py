@@ -14,7 +14,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
-from blixard.scheduler.vm import hardware, identity, labels, nics
+from blixard.scheduler.vm import hardware, identity, labels, nics, static_addresses
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.activities import vm_activities
 from blixard.state.activities.messages import describe_migration
@@ -102,6 +102,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
             *creation.warnings,
             *_crash_consistency_warnings(source, desired),
             *identity.copy_warnings(source.spec, vm.spec),
+            *static_addresses.copy_warnings(source.spec, vm.spec),
             *labels.inherited_label_warnings(vm.name, source.name, inherited_labels),
             *(
                 f"volume {name} is not cloned, because it was attached after the snapshot"

@@ -20,7 +20,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
+from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks, static_addresses
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
 from blixard.scheduler.vm.image_requirements import check_cpu_level, requirement_warnings
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
@@ -148,6 +148,9 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     platform_number, first_platform = platform.platform_for_new_vm(state, node)
     layout, layout_warnings = usable_layout(state, desired.layout)
     warnings += layout_warnings
+    if not desired.has_saved_spec:
+        static_addresses.check_no_network_config(spec)
+        warnings += tuple(static_addresses.change_warnings(None, spec))
     if platform_number and layout and layout.platform:
         platform_number = layout.platform
     baseline = first_platform or state.platforms.get(platform_number or 0)

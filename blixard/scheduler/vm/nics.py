@@ -16,7 +16,9 @@ from blixard.model.forward import completed
 from blixard.model.replicated.commands import FORWARDS_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.syntax import validate
+from blixard.model.syntax.static_addresses import canonical
 from blixard.model.vm import NicSpec
+from blixard.scheduler.vm import static_addresses
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.network.usage import (
@@ -39,6 +41,7 @@ def assign_macs(
 
     :param current: the current interfaces; empty for a new VM.
     """
+    requested = [canonical(nic) for nic in requested]
     taken = {nic.mac for nic in requested} | {nic.mac for nic in current}
     kept_macs = _kept_macs(requested, current)
     free_macs = _free_macs(state, name, taken)
@@ -68,6 +71,7 @@ def _kept_macs(requested: Sequence[NicSpec], current: Sequence[NicSpec]) -> dict
                 del new[position]
 
     match_by(lambda _, nic: nic.address and (nic.network, nic.address))
+    match_by(lambda _, nic: nic.static_ips and (nic.network, nic.static_ips[0]))
     match_by(lambda _, nic: forwards.forwarded_ports([nic]))
     if len(requested) == len(current):
         # An interface that joins or leaves a network in place must not shift the others there.
@@ -102,7 +106,7 @@ def _free_macs(state: ClusterState, name: str, used_macs: Set[str]) -> Iterator[
 def check_nics(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> None:
-    """Check that the networks exist on the node, and that MACs and forwarded ports are free.
+    """Check that the networks exist on the node, and that MACs, addresses and ports are free.
 
     Unchanged interfaces are not checked again: a network can be removed from the configuration
     while VMs use it, and the other fields of those VMs must remain editable.
@@ -126,7 +130,9 @@ def check_nics(
             )
         if nic.forwards and not supports_forwards(state, nic.network):
             raise validate.no_forwards_error(nic.network, f"spec.nics[{position}].forwards")
-        reason = path_blocker(state, nic.network, node.name, record.uuid if record else "")
+        uuid = record.uuid if record else ""
+        static_addresses.check_nic(state, uuid, nic, f"spec.nics[{position}].static_addresses")
+        reason = path_blocker(state, nic.network, node.name, uuid)
         if all(nic.network != old.network for old in current):
             reason = reason or unavailable_reason(state, node.name, [nic])
         if reason:

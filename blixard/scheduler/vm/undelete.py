@@ -11,7 +11,7 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord, UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec, NicSpec
 from blixard.scheduler.placement import filters as placement
-from blixard.scheduler.vm import addresses, labels, nics
+from blixard.scheduler.vm import addresses, labels, nics, static_addresses
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
 from blixard.state.liveness import unreachable_reason
@@ -135,6 +135,10 @@ def _reclaim_nics(state: ClusterState, vm: VmRecord, name: str) -> tuple[NicSpec
         )
         mac = "" if nic.mac in state.macs or is_ambiguous_mac(state, vm, nic.mac) else nic.mac
         wanted.append(replace(nic, mac=mac, address=address, forwards=forwards or UNSET))
+        try:
+            static_addresses.check_nic(state, vm.uuid, nic)
+        except BlixardError:
+            wanted[-1] = replace(wanted[-1], static_addresses=UNSET, gateways=UNSET)
     with_macs = nics.assign_macs(state, name, wanted, ())
     nics.check_nics(state, node, None, with_macs)
     return addresses.assign_addresses(state, node, None, with_macs)
@@ -151,6 +155,12 @@ def _nic_warnings(
             ("address", old.address, new.address),
         )
         if before and before != after
+    ]
+    warnings += [
+        f"the static address {' or '.join(old.static_ips)} is no longer available: the interface "
+        "uses DHCP"
+        for old, new in zip(old_nics, new_nics, strict=True)
+        if old.static_ips != new.static_ips
     ]
     lost_ports = sorted(forwarded_ports(old_nics) - forwarded_ports(new_nics))
     unsupported = forwarded_ports(

@@ -32,7 +32,15 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, ha_checks, hardware, identity, nics, spec_checks
+from blixard.scheduler.vm import (
+    addresses,
+    ha_checks,
+    hardware,
+    identity,
+    nics,
+    spec_checks,
+    static_addresses,
+)
 from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.tenant_transfer import (
@@ -290,6 +298,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         pool_warnings += slow_exit_warnings(state, spec, record.node)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
+    if spec.nics != record.spec.nics:
+        static_addresses.check_no_network_config(spec)
     current_power = effective_power(record)
     power_change = _power_change(record, current_power, desired)
     if power_change is not None and record.reverting_to is not None:
@@ -378,6 +388,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
+            *static_addresses.change_warnings(record.spec, spec),
             *identity.seed_warnings(
                 record.spec,
                 spec,

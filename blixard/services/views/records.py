@@ -248,6 +248,8 @@ def _yaml_entry(name: str, value: Any) -> str:
             value = [
                 {"network": nic.network, "mac": nic.mac}
                 | ({"address": nic.address} if nic.address else {})
+                | ({"static_addresses": list(nic.static_addresses)} if nic.static_addresses else {})
+                | ({"gateways": list(nic.gateways)} if nic.gateways else {})
                 | ({"forwards": msgspec.to_builtins(list(nic.forwards))} if nic.forwards else {})
                 for nic in value
             ]

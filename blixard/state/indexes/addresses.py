@@ -1,4 +1,4 @@
-"""Index from each assigned address to the VMs that have the address."""
+"""Index from each assigned or static address to the VMs that have the address."""
 
 from __future__ import annotations
 
@@ -27,7 +27,16 @@ def update_index(
     addresses: AddressIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]
 ) -> AddressIndex:
     """Return the index after a VM's interfaces change from `old` to `new`."""
-    return update_keys(addresses, uuid, assigned_addresses(old), assigned_addresses(new))
+    return update_keys(addresses, uuid, _keys(tuple(old)), _keys(tuple(new)))
+
+
+def _keys(nics: tuple[NicSpec, ...]) -> set[str]:
+    return assigned_addresses(nics) | {static_key(ip) for nic in nics for ip in nic.static_ips}
+
+
+def static_key(ip: str) -> str:
+    """Return the key of a static address, which does not occupy that address on nat or VXLAN."""
+    return f"static {ip}"
 
 
 def assigned_addresses(nics: Iterable[NicSpec]) -> set[str]:

@@ -26,7 +26,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import permits
+from blixard.state.vm import permits, static_addresses
 
 
 def subnet_of(state: ClusterState, node: str) -> str:
@@ -67,6 +67,7 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
     :raises Refused: CONFLICT if the subnet changed or an address was taken after it was chosen.
     """
     old = tuple(old)
+    static_addresses.check(state, vm, old)
     for nic in vm.spec.nics:
         if nic.network in state.networks and nic not in old:
             _check_cluster_network_address(state, vm, nic)

@@ -43,12 +43,16 @@ function mapSetting({ type, kind, option, flag }, value) {
 }
 
 /** @param {any} nic */
-function nicArgument({ network, mac, address, forwards }) {
+function nicArgument({ network, mac, address, forwards, static_addresses, gateways }) {
   const ports = (forwards ?? []).map((/** @type {any} */ forward) => {
     const host = forward.host_address?.includes(":") ? `[${forward.host_address}]` : forward.host_address;
     return `forward=${host ? `${host}:` : ""}${forward.host_port}:${forward.guest_port}`;
   });
-  return [...pairs(nonEmpty({ network: network || "user", mac, address })), ...ports].join(",");
+  const statics = [
+    ...(static_addresses ?? []).map((/** @type {string} */ text) => `address=${text}`),
+    ...(gateways ?? []).map((/** @type {string} */ text) => `gateway=${text}`),
+  ];
+  return [...pairs(nonEmpty({ network: network || "user", mac, address })), ...statics, ...ports].join(",");
 }
 
 /** @param {any} disk */

@@ -135,7 +135,7 @@ def test_killed_agent_leaves_the_outcome_unknown(client: Client) -> None:
     assert "may have been executed" in error.message
     wait_until(lambda: _can_exec(client))
     # The agent's reconnection is an event, which makes the daemon query the addresses again.
-    wait_until(lambda: client.vm(NAME).status.addresses == ("10.0.2.15", "192.0.2.7"))
+    wait_until(lambda: client.vm(NAME).status.addresses == ("192.0.2.7", "10.0.2.15"))
 
 
 def _can_exec(client: Client) -> bool:

@@ -110,9 +110,16 @@ export function Rows({ noun, items, blank, keepOne, onChange, children }) {
   return html`${rows}<div><${Button} small icon="plus" onClick=${add}>Add ${noun}<//></div>`;
 }
 
+const STATIC_FIELDS = /** @type {const} */ ([
+  { field: "static_addresses", label: "Static addresses", placeholder: "DHCP", hint: "Such as 192.0.2.21/24" },
+  { field: "gateways", label: "Gateways" },
+]);
+
 /** @param {{nics: Schema<"NicSpec">[], networks: string[], keepOne: boolean, onChange: (nics: Schema<"NicSpec">[]) => void}} props */
 export function NicRows({ nics, networks, keepOne, onChange }) {
   const clusterNetworks = useCall("NetworkService/ListNetworks", {}).data?.networks ?? [];
+  const assignsAddresses = (/** @type {Schema<"NicSpec">} */ { network }) =>
+    network === "nat" || clusterNetworks.some(({ spec }) => spec.name === network && spec.subnet);
   /** @type {(nic: Schema<"NicSpec">, index: number, change: (nic: Schema<"NicSpec">) => void) => Children} */
   const fields = (nic, index, change) => html`
     <${SelectField}
@@ -124,7 +131,23 @@ export function NicRows({ nics, networks, keepOne, onChange }) {
       onChange=${(/** @type {string} */ network) => change({ network, mac: nic.mac })}
     />
     ${
-      (nic.network === "nat" || clusterNetworks.some(({ spec }) => spec.name === nic.network && spec.subnet)) &&
+      nic.network !== "user" &&
+      !assignsAddresses(nic) &&
+      STATIC_FIELDS.map(
+        ({ field, ...texts }) => html`
+          <${ParsedField}
+            key="${nic.network} ${field}"
+            ...${texts}
+            name="spec.nics[${index}].${field}"
+            initial=${nic[field]?.join(", ") ?? ""}
+            parse=${(/** @type {string} */ text) => text.split(/[\s,]+/).filter(Boolean)}
+            onChange=${(/** @type {string[]} */ values) => change({ ...nic, [field]: values })}
+          />
+        `,
+      )
+    }
+    ${
+      assignsAddresses(nic) &&
       html`
         <${TextField}
           label="IPv4 address"

@@ -173,6 +173,7 @@ export function NetworkSection(props) {
         />
         <${SecurityGroupsField} tenant=${tenant} ...${bind({ draft, set }, "security_groups", [])} />
         ${plainRows(props, "network")}
+        ${!isNew && draft.nics?.some((nic) => nic.static_addresses?.length) && plainRows(props, "first_boot")}
       </div>
     <//>
   `;

@@ -39,10 +39,11 @@ function amount(wanted, running, most, format) {
 }
 
 /** @param {Schema<"NicSpec">} nic */
-function describeNic({ network, mac, address, forwards }) {
+function describeNic({ network, mac, address, forwards, static_addresses, gateways }) {
   const ports = (forwards ?? []).map(({ host_port, guest_port }) => `${host_port} → ${guest_port}`).join(", ");
   return html`
-    ${network} <span class="muted mono">${[mac, address].filter(Boolean).join(" ")}</span>
+    ${network} <span class="muted mono">${[mac, address, ...(static_addresses ?? [])].filter(Boolean).join(" ")}</span>
+    ${gateways?.length ? html`<div class="muted small">Gateways: ${gateways.join(", ")}</div>` : null}
     ${ports && html`<div class="muted small">Forwarded ports: ${ports}</div>`}
   `;
 }

@@ -78,7 +78,26 @@ options:
             description:
               - IPv4 address on V(nat) or a VXLAN network, which the guest gets by DHCP. No other VM may
                 have this address. By default, the interface keeps its address or gets a free address.
+              - An address with a prefix length, such as V(192.0.2.21/24), is short for O(vms[].nics[].static_addresses).
             type: str
+          static_addresses:
+            description:
+              - The complete list of IPv4 and IPv6 addresses on a bridge or VLAN, each with its prefix
+                length. cloud-init configures them instead of DHCP. No other VM on the network may have
+                them.
+              - A change takes effect at the next start, and keeps the guest's SSH host keys. Also set
+                O(vms[].dns_servers).
+            type: list
+            elements: str
+            version_added: 0.18.0
+          gateways:
+            description:
+              - Default gateways for the static addresses, at most one for each IP version.
+            type: list
+            elements: str
+            aliases:
+              - gateway
+            version_added: 0.18.0
           forwards:
             description:
               - The complete list of TCP ports that the VM's host forwards to this interface on the network
@@ -484,7 +503,8 @@ options:
       dns_servers: &id041
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
-            has O(vms[].network_config). Cannot be changed later.
+            has O(vms[].network_config). Only a VM with a static address can change them later. Changes
+            take effect at the next start.
         type: list
         elements: str
         version_added: 0.14.0
@@ -649,10 +669,10 @@ options:
         version_added: 0.18.0
       cloud_init_seed: &id060
         description:
-          - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config
-            or DNS servers. An import selects auto, because a new seed makes cloud-init replace the guest''s
-            addresses and SSH host keys. A clone does not inherit the setting. Changes take effect at
-            the next start.'
+          - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
+            DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
+            replace the guest''s addresses and SSH host keys. A clone does not inherit the setting. Changes
+            take effect at the next start.'
           - The default for a new VM is V(always).
         type: str
         choices:

@@ -167,7 +167,8 @@ options:
   dns_servers:
     description:
       - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM has
-        O(network_config). Cannot be changed later.
+        O(network_config). Only a VM with a static address can change them later. Changes take effect
+        at the next start.
     type: list
     elements: str
     version_added: 0.14.0
@@ -340,10 +341,10 @@ options:
     version_added: 0.18.0
   cloud_init_seed:
     description:
-      - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config
-        or DNS servers. An import selects auto, because a new seed makes cloud-init replace the guest''s
-        addresses and SSH host keys. A clone does not inherit the setting. Changes take effect at the
-        next start.'
+      - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
+        DNS servers or a static address. An import selects auto, because a new seed makes cloud-init replace
+        the guest''s addresses and SSH host keys. A clone does not inherit the setting. Changes take effect
+        at the next start.'
       - The default for a new VM is V(always).
     type: str
     choices:

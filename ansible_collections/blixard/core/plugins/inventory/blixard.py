@@ -401,8 +401,11 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         variables = {"blixard": vm}
         if name != vm["spec"]["name"]:
             variables["ansible_blixard_vm"] = vm["spec"]["name"]
-        if vm["status"]["addresses"] and any(nic["network"] != "user" for nic in vm["spec"]["nics"]):
-            variables["ansible_host"] = vm["status"]["addresses"][0]
+        networks = {nic["network"] for nic in vm["spec"]["nics"]}
+        # QEMU gives every guest on the network user this address, which nothing else can reach.
+        addresses = [ip for ip in vm["status"]["addresses"] if ip != "10.0.2.15" or "user" not in networks]
+        if addresses and networks - {"user"}:
+            variables["ansible_host"] = addresses[0]
         when = self.get_option("guest_connection")
         if when == "always" or (when == "without_address" and "ansible_host" not in variables):
             variables["ansible_connection"] = "blixard.core.guest"

@@ -551,6 +551,8 @@ MODULES = {
                 'network': {'type': 'str', 'default': 'user'},
                 'mac': {'type': 'str'},
                 'address': {'type': 'str'},
+                'static_addresses': {'type': 'list', 'elements': 'str'},
+                'gateways': {'type': 'list', 'elements': 'str', 'aliases': ['gateway']},
                 'forwards': {
                     'type': 'list',
                     'elements': 'dict',
@@ -801,6 +803,8 @@ MODULES = {
                         'network': {'type': 'str', 'default': 'user'},
                         'mac': {'type': 'str'},
                         'address': {'type': 'str'},
+                        'static_addresses': {'type': 'list', 'elements': 'str'},
+                        'gateways': {'type': 'list', 'elements': 'str', 'aliases': ['gateway']},
                         'forwards': {
                             'type': 'list',
                             'elements': 'dict',
@@ -937,6 +941,8 @@ MODULES = {
                         'network': {'type': 'str', 'default': 'user'},
                         'mac': {'type': 'str'},
                         'address': {'type': 'str'},
+                        'static_addresses': {'type': 'list', 'elements': 'str'},
+                        'gateways': {'type': 'list', 'elements': 'str', 'aliases': ['gateway']},
                         'forwards': {
                             'type': 'list',
                             'elements': 'dict',

@@ -346,8 +346,13 @@ def _value(option, value):
 
 def _nic(nic):
     found = {"network": nic["network"], "mac": nic["mac"] or ""}
-    if nic["address"]:  # daemons before 0.7.0 lack this field
+    static = list(nic.get("static_addresses") or ())
+    if "/" in (nic["address"] or ""):
+        static.insert(0, nic["address"])
+    elif nic["address"]:  # daemons before 0.7.0 lack this field
         found["address"] = nic["address"]
+    if static or nic.get("gateways"):  # daemons before 0.18.0 lack these fields
+        found.update(static_addresses=static, gateways=nic.get("gateways") or [])
     if nic.get("forwards"):  # daemons before 0.9.0 lack this field
         found["forwards"] = nic["forwards"]
     return found

@@ -74,8 +74,23 @@ options:
         description:
           - IPv4 address on V(nat) or a VXLAN network, which the guest gets by DHCP. No other VM may
             have this address. By default, the interface keeps its address or gets a free address.
+          - An address with a prefix length, such as V(192.0.2.21/24), is short for O(nics[].static_addresses).
         type: str
         version_added: "0.7.0"
+      static_addresses:
+        description:
+          - The complete list of IPv4 and IPv6 addresses on a bridge or VLAN, each with its prefix length.
+            cloud-init configures them instead of DHCP. No other VM on the network may have them.
+          - A change takes effect at the next start, and keeps the guest's SSH host keys. Also set O(dns_servers).
+        type: list
+        elements: str
+        version_added: "0.18.0"
+      gateways:
+        description: Default gateways for the static addresses, at most one for each IP version.
+        type: list
+        elements: str
+        aliases: [gateway]
+        version_added: "0.18.0"
       forwards:
         description:
           - The complete list of TCP ports that the VM's host forwards to this interface on the
