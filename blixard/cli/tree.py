@@ -142,6 +142,7 @@ _VM = Group(
             *_commands("migration.migrate", "migrate"),
             *_commands("replication.failover", "recover"),
             _OLD_DISK,
+            *_commands("vm.rebuild", "rebuild"),
             *_commands("vm.lost_disks", "recreate-disk"),
             *_commands("vm.live_copy", "cancel-copy"),
         ),

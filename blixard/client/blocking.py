@@ -185,6 +185,7 @@ class Client:
     set_ha_armed = _blocking(AsyncClient.set_ha_armed)
     end_failover_wait = _blocking(AsyncClient.end_failover_wait)
     recover_vm = _blocking(AsyncClient.recover_vm)
+    rebuild_vm = _blocking(AsyncClient.rebuild_vm)
     old_disks = _blocking(AsyncClient.old_disks)
     delete_old_disk = _blocking(AsyncClient.delete_old_disk)
 

@@ -48,6 +48,7 @@ class Reason(StrEnum):
     OLD_DISK_NOT_FOUND = "old_disk_not_found"
     DELETED_VM_NOT_FOUND = "deleted_vm_not_found"
     IMAGE_NOT_PULLED = "image_not_pulled"  # the image is missing, but the catalogue has it
+    REBUILD_REQUIRED = "rebuild_required"  # only a rebuild changes the image of a VM
     DELETION_PROTECTED = "deletion_protected"  # a VM or volume has deletion protection
     BEST_RECOVERY_POINT = "best_recovery_point"  # deleting a VM's best copy needs `data_lost`
     OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first

@@ -11,6 +11,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.image import ImageFormat
 from blixard.model.tenant import named
 from blixard.model.verification import VerificationRecord
 
@@ -20,6 +21,8 @@ FAILOVER_CLEANUP_LEVEL = 19
 """Feature level from which a failover records detached volumes, and can finish a deletion."""
 OLD_DISK_RETURN_LEVEL = 21
 """Feature level from which a VM can return to an old disk."""
+REBUILD_LEVEL = 22
+"""Feature level from which a VM can be rebuilt from another image."""
 RETAINED_DAMAGE_LEVEL = 21
 """Feature level from which a deleted VM keeps all that is known about damage to its disks."""
 
@@ -83,6 +86,13 @@ class OldDiskState(StrEnum):
     REMOVED = "removed"  # its node was removed from the cluster; undone if the node rejoins
 
 
+class BaseImage(Value, frozen=True):
+    """The image of a root disk. `key` is ``NAME:VERSION``, or '' for an empty disk."""
+
+    key: str
+    format: ImageFormat
+
+
 class OldDiskOrigin(Value, frozen=True):
     """What was known about a VM's disks when they became an old disk.
 
@@ -90,6 +100,8 @@ class OldDiskOrigin(Value, frozen=True):
     :param pools: the local pool of each disk, by volume name. The root disk's name is ''.
     :param verification: the result of a verification that found damage or did not finish.
     :param is_diverged: whether a recovery has continued from another copy, which may lack writes.
+    :param image: set once the VM has changed to another image.
+    :param is_root_only: True if the VM has kept its volumes, as in a rebuild; otherwise UNSET.
     """
 
     data_at_ms: int
@@ -99,10 +111,12 @@ class OldDiskOrigin(Value, frozen=True):
     is_damaged: bool = False
     verification: VerificationRecord | UnsetType = UNSET
     is_diverged: bool | UnsetType = UNSET
+    image: BaseImage | UnsetType = UNSET
+    is_root_only: bool | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):
-    """The files that a VM left on `node` when it failed over.
+    """The files that a VM left on `node` when it failed over or was rebuilt.
 
     `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
     volume that failed over with the VM to its name.
@@ -143,6 +157,11 @@ class OldDiskRecord(Value, frozen=True):
         return bool(self.origin and self.origin.is_damaged)
 
     @property
+    def is_root_only(self) -> bool:
+        """Whether this is a former root disk, whose VM has kept its volumes."""
+        return bool(self.origin and self.origin.is_root_only)
+
+    @property
     def owner(self) -> str:
         """The tenant that the VM belonged to."""
         return named(self.tenant)
@@ -162,6 +181,8 @@ class OldDisk(Value, frozen=True):
     `split_brain_at_ms` is when that node found the guest still running after the failover, and
     stopped it; 0 if it did not. `needed` means that the disk may have the VM's best intact data.
     `vm_name` is the VM's current name; '' if the VM was deleted or has changed tenants.
+    `root_only` marks the former root disk of a rebuild. `image` is the image that the old disk is
+    based on, if the VM has changed to another image since.
     """
 
     id: str = ""
@@ -175,6 +196,8 @@ class OldDisk(Value, frozen=True):
     split_brain_at_ms: int = 0
     needed: bool = False
     vm_name: str = ""
+    root_only: bool = False
+    image: str = ""
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
@@ -219,6 +242,15 @@ class ReturnToOldDisk(Value, frozen=True, tag="return_to_old_disk"):
     starts: bool
     host_is_off: bool = False
     forced: bool = False
+
+
+class RebuildVm(Value, frozen=True, tag="rebuild_vm"):
+    """Gives a stopped VM a new root disk from `image`. The former root disk becomes an old disk."""
+
+    uuid: str
+    expect_revision: int
+    image: str
+    image_sha256: str
 
 
 class FinishRecovery(Value, frozen=True, tag="finish_recovery"):

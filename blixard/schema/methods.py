@@ -183,6 +183,7 @@ METHODS: tuple[Method, ...] = (
     _row(_VM, r.PurgeDeletedVmRequest, r.PurgeDeletedVmReply, "vm.write", _REPLICATED,
          resource=ResourceKind.DELETED_VM),
     _row(_VM, r.CancelLiveCopyRequest, r.CancelLiveCopyReply, "vm.write", _REPLICATED),
+    _row(_VM, r.RebuildVmRequest, r.RebuildVmReply, "vm.write", _REPLICATED),
     _row(_VM, r.RecreateVmDiskRequest, r.RecreateVmDiskReply, "vm.write", _REPLICATED),
     _row(_VM, r.ListVmsRequest, r.ListVmsReply),
     _row(_VM, r.GetVmStatusRequest, r.VmReply),

@@ -77,6 +77,7 @@ from blixard.state import (
     liveness,
     notifications,
     old_disk_return,
+    rebuild,
     undelete,
 )
 from blixard.state.access import policies, quotas, sessions, tokens
@@ -616,6 +617,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
         audit_descriptions.vm_resource,
         old_disk_return.audit_fields,
         level=recovery.OLD_DISK_RETURN_LEVEL,
+    ),
+    recovery.RebuildVm: CommandSpec(
+        rebuild.rebuild,
+        audit_descriptions.vm_resource,
+        rebuild.audit_fields,
+        level=recovery.REBUILD_LEVEL,
     ),
     recovery.FinishRecovery: CommandSpec(
         failover.finish,

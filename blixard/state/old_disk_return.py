@@ -25,12 +25,13 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools.disks import disks_of
-from blixard.state.replication import old_disks
+from blixard.state.replication import former_roots, old_disks
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import handover, permits
 from blixard.state.vm.firmware_state import without_losses
+from blixard.state.vm.verification import is_verifying
 
 
 def return_to_old_disk(
@@ -87,9 +88,25 @@ def return_blocker(
         unreachable_reason(state, old_disk.node)
         or old_disks.old_files_blocker(state, vm, old_disk.node)
         or _content_blocker(state, vm, old_disk)
+        or _kept_volumes_blocker(state, vm, old_disk, host_is_off=host_is_off)
         or failover.departure_blocker(state, vm, action, host_is_off=host_is_off, ignoring=later)
         or ("" if is_fenced else handover.busy_reason(state, vm, action))
     )
+
+
+def _kept_volumes_blocker(
+    state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, *, host_is_off: bool
+) -> str:
+    """Return why the VM cannot keep its volumes beside a former root disk, or ''."""
+    if host_is_off or not (old_disk.is_root_only and vm.spec.disks):
+        return ""
+    pending = state.old_disks.get(vm.returning_to)
+    awaits_volumes = vm.recovering and not (pending and pending.is_root_only)
+    if awaits_volumes or vm.restoring or is_verifying(vm):
+        return f"the volumes of VM {vm.name} are still being recovered: try again later"
+    if vm.kept_snapshots:
+        return f"the snapshots of VM {vm.name} would remain in its volumes: delete them first"
+    return former_roots.volumes_blocker(vm, old_disk)
 
 
 def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord) -> str:
@@ -100,7 +117,11 @@ def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord)
             f"old disk {old_disk.id} has no complete root disk: save the data that you need from "
             "the files in 'blixard vm old-disk list'"
         )
-    if old_disk.origin and old_disk.origin.image_sha256 != vm.image_sha256:
+    if old_disk.origin and old_disk.origin.image:
+        key, sha256 = old_disk.origin.image.key, old_disk.origin.image_sha256
+        if key and not (key in state.images and state.images[key].sha256 == sha256):
+            return f"old disk {old_disk.id} needs image {key}: import it again (sha256 {sha256})"
+    elif old_disk.origin and old_disk.origin.image_sha256 != vm.image_sha256:
         return (
             f"VM {vm.name} was restored with another base image than that of old disk "
             f"{old_disk.id}: import the old disk's file as an image instead"
@@ -129,6 +150,34 @@ def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord)
 
 
 def transfer(
+    state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, power: Power
+) -> ClusterState:
+    """Give the VM the old disk's files, and the image on which they are based."""
+    move = _swap_root_disk if keeps_volumes(vm, old_disk) else _transfer_disks
+    state = move(state, vm, old_disk, power)
+    if (origin := old_disk.origin) and origin.image:
+        return former_roots.with_new_root(state, vm, origin.image, origin.image_sha256)
+    return state
+
+
+def keeps_volumes(vm: VmRecord, old_disk: OldDiskRecord) -> bool:
+    """Return whether a return replaces only the root disk, and leaves the volumes as they are."""
+    return old_disk.is_root_only and old_disk.node == vm.node
+
+
+def _swap_root_disk(
+    state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, power: Power
+) -> ClusterState:
+    """Transfer the VM as if it had no volumes, and then give it its volumes and discs back."""
+    bare = replace(vm, spec=replace(vm.spec, disks=()))
+    after = _transfer_disks(vm_table.put(state, bare), bare, old_disk, power)
+    new = after.vms[vm.uuid]
+    spec = replace(vm.spec, pool=new.spec.pool)
+    new = replace(new, spec=spec, cdrom_sha256=vm.cdrom_sha256, drivers_sha256=vm.drivers_sha256)
+    return vm_table.put(former_roots.with_root_only(state, after), new)
+
+
+def _transfer_disks(
     state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord, power: Power
 ) -> ClusterState:
     """Transfer the VM, the volumes in the old disk and the run permit to the old disk's node.
@@ -181,6 +230,7 @@ def return_from_removed_node(state: ClusterState, node: str) -> ClusterState:
             for old_disk in old_disks.disks_using_space(state)
             if old_disk.vm == vm.uuid and old_disk.node != node and not vm.deleting
             if not (old_disk.data_lost or _content_blocker(state, vm, old_disk))
+            if not old_disk.is_root_only  # Only a caller may undo a rebuild.
         ]
         if candidates:
             # This order is part of a replicated rule, so it must not change with `rank_points`.

@@ -8,6 +8,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.model.vm import VmSpec, VmState
+from blixard.model.vm_recovery import RebuildVm
 from tests.state.ha_history import Log
 
 _VM = "returner"
@@ -42,9 +43,25 @@ def append_old_disk_commands(entries: list[bytes]) -> None:
     log.refuse(c.DeleteOldDisk(id=key))
     log.accept(c.FinishRecovery(uuid=_VM, epoch=2, copy_at_ms=0), "h1")
     log.accept(c.DeleteOldDisk(id=_set_aside(log, "h2"), data_lost=True))
+    _rebuild_and_return(log)
+
+
+def _rebuild_and_return(log: Log) -> None:
+    def report_stopped() -> int:
+        vm = log.state.vms[_VM]
+        stopped = VmReport(state=VmState.STOPPED, power_generation=vm.power_generation)
+        log.accept(c.ReportVm(uuid=_VM, report=stopped), "h1")
+        return vm.revision
+
+    image = log.state.images_sorted()[-1]
+    log.accept(RebuildVm(_VM, report_stopped(), image.key, image.sha256))
+    key = _set_aside(log, "h1")
+    log.accept(c.ReturnToOldDisk(_VM, report_stopped(), key, starts=False))
+    _set_aside(log, "h1")
+    log.accept(c.FinishRecovery(uuid=_VM, epoch=4, copy_at_ms=0), "h1")
 
 
 def _set_aside(log: Log, node: str) -> str:
-    (key,) = (old.id for old in log.state.old_disks.values() if old.vm == _VM)
+    (key,) = (old.id for old in log.state.old_disks.values() if old.vm == _VM and old.awaited)
     log.accept(c.ReportOldDisk(id=key, paths=(f"/data/vms/old-{key}/root.qcow2",)), node)
     return key

@@ -6,7 +6,7 @@ import json
 import re
 import sys
 from collections.abc import Callable, Sequence
-from functools import cached_property
+from functools import cache, cached_property
 from typing import TYPE_CHECKING
 
 from blixard.cli.base.encodings import is_unicode
@@ -43,7 +43,8 @@ class Session:
         return open_client(
             self.settings,
             attempts=3,  # a user is waiting, so retry for half a second at most
-            on_warning=lambda text: self.print_note(f"blixard: warning: {text}"),
+            # The cache prints a warning once, although a dry run and the real call both return it.
+            on_warning=cache(lambda text: self.print_note(f"blixard: warning: {text}")),
         )
 
     @property

@@ -234,7 +234,9 @@ def _table(disks: Sequence[OldDisk]) -> str:
             disk.id,
             disk.name,
             disk.node,
-            disk.state.value + (" (split brain)" if disk.split_brain_at_ms else ""),
+            disk.state.value
+            + (" (split brain)" if disk.split_brain_at_ms else "")
+            + (f" (root disk from {disk.image or 'no image'})" if disk.root_only else ""),
             format_time(disk.at_ms),
             format_bytes(disk.size_bytes) if disk.paths else "",
             " ".join(disk.paths),
@@ -262,8 +264,8 @@ async def delete(
 ) -> None:
     """Delete old disks.
 
-    An old disk is what a failover left on the VM's former node. Any data that the guest wrote to it
-    after the last replication is lost permanently.
+    An old disk is what a failover left on the VM's former node, or the root disk that a rebuild
+    replaced. Any data that only the old disk has is lost permanently.
 
     Examples:
         blixard vm old-disk delete 5f3a9c01

@@ -53,6 +53,13 @@ class VmRecoveryCalls(Calls):
         time_limit = max(self._timeout, _FAILOVER_SECONDS)
         return await self._unary(request, r.RecoverVmReply, timeout_seconds=time_limit)
 
+    async def rebuild_vm(self, name: str, image: str, *, dry_run: bool = False) -> r.RebuildVmReply:
+        """Give a stopped VM a new root disk from `image`, and keep the former one as an old disk.
+
+        The VM stays stopped. A dry run also accepts a running VM.
+        """
+        return await self._unary(r.RebuildVmRequest(name, image, dry_run), r.RebuildVmReply)
+
     async def old_disks(
         self, name: str = "", *, node: str = "", tenant: str = ""
     ) -> tuple[OldDisk, ...]:

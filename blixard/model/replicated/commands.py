@@ -102,6 +102,7 @@ from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
     FinishRecovery,
+    RebuildVm,
     RecoverVm,
     ReportOldDisk,
     ReportSplitBrain,
@@ -791,6 +792,7 @@ Body = (
     | LoseStandby
     | RecoverVm
     | ReturnToOldDisk
+    | RebuildVm
     | FinishRecovery
     | ReportOldDisk
     | DeleteOldDisk

@@ -212,6 +212,9 @@ class VmRecord(Value, frozen=True):
 
     `unexamined` is True while the node has yet to look for the disks, after a state restore or an
     outage of their pool. It is UNSET otherwise (always UNSET before REPORT_CAUSES_LEVEL).
+
+    `root_epoch` is the epoch of the VM's last rebuild or return to another image. A replica of an
+    earlier epoch has a former root disk.
     """
 
     name: str
@@ -274,6 +277,7 @@ class VmRecord(Value, frozen=True):
     releasing_devices: ReleasingDevices | UnsetType = UNSET
     firmware_state: FirmwareStateRecord | UnsetType = UNSET
     unexamined: bool | UnsetType = UNSET
+    root_epoch: int | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:
@@ -397,6 +401,10 @@ class VmRecord(Value, frozen=True):
     def kept_standbys(self) -> tuple[StandbyRecord, ...]:
         """The VM's replicas on other nodes, including incomplete replicas."""
         return () if isinstance(self.standbys, UnsetType) else self.standbys
+
+    def has_former_root(self, replica: StandbyRecord) -> bool:
+        """Return whether a complete replica has a root disk that the VM has replaced since."""
+        return replica.is_whole and replica.epoch < (self.root_epoch or 0)
 
     def standby_on(self, node: str) -> StandbyRecord | None:
         """Return the VM's replica on `node`, or None."""

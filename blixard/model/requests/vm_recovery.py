@@ -11,6 +11,26 @@ from blixard.model.vm import Vm
 from blixard.model.vm_recovery import OldDisk, VmRecovery
 
 
+class RebuildVmRequest(Value, frozen=True):
+    """Gives the stopped VM `name` a new root disk from `image`, which must name a version.
+
+    The VM stays stopped. A dry run also accepts a running VM.
+    """
+
+    name: str = ""
+    image: str = ""
+    dry_run: bool = False
+
+
+class RebuildVmReply(Value, frozen=True):
+    """`changed` is false if the VM has the image already. `old_disk` keeps the former root disk."""
+
+    changed: bool = False
+    vm: Vm | None = None
+    old_disk: str = ""
+    warnings: tuple[str, ...] = ()
+
+
 class RecoverVmRequest(Value, frozen=True):
     """Fails the VM `name` over to its replica on `node`.
 

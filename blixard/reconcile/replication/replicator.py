@@ -199,6 +199,8 @@ class Replicator:
             replica_state.latest_record = None
             pool = replica_pool(self._ports.vms.state(), vm, node)
             return StandbyRecord(node=node, size_bytes=size_bytes, pool=pool or UNSET)
+        if (latest := replica_state.latest_record) and vm.has_former_root(latest):
+            replica_state.latest_record = _with_checkpoint(latest, None, 0)
         return replace(replica_state.latest_record or recorded, pool=recorded.pool)
 
     def _start_due_updates(self, vm: VmRecord) -> float:

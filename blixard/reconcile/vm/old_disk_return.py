@@ -35,8 +35,9 @@ async def put_old_disk_back(ports: ReconcilePorts, vm: VmRecord) -> None:
     disks = [
         old_disks.ReturningDisk(paths.layout(disk.location.pool), disk.ref.uuid, disk.ref.volume)
         for disk in disks_of(state, vm)
+        if not (old_disk.is_root_only and disk.ref.volume)
     ]
     await ports.gate.admit(guest_data.old_disk(paths, old_disk, layouts), Cause.OVERWRITE)
     await in_thread(partial(old_disks.put_back, layouts, key, files, disks))
     await in_thread(partial(unverified.remove, files))
-    await ports.backend.clear_history([str(path) for path in paths.disks(vm).values()])
+    await ports.backend.clear_history([str(disk.path) for disk in disks])

@@ -27,7 +27,7 @@ from blixard.scheduler.replication.failover import (
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import has_shut_itself_down, newest_replicas
 from blixard.state.liveness import unreachable_reason
-from blixard.state.old_disk_return import return_blocker, transfer
+from blixard.state.old_disk_return import keeps_volumes, return_blocker, transfer
 from blixard.state.pools.disks import access_blocker
 from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
@@ -146,7 +146,11 @@ def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) ->
         yield "the live copy ends, and the guest's writes since its start are lost"
     if rollback := _intact_disks_note(vm, pools):
         yield rollback
-    for name in sorted(attached - pools.keys()):
+    if old_disk.origin and old_disk.origin.image:
+        yield f"the VM is based on {old_disk.origin.image.key or 'no image'} again"
+        if vm.has_copy:
+            yield "the VM cannot fail over until its disks have been replicated again"
+    for name in () if keeps_volumes(vm, old_disk) else sorted(attached - pools.keys()):
         yield f"volume {name} is not in the old disk: the volume is detached and stays on {vm.node}"
     for name in sorted(pools.keys() - attached - {ROOT}):
         yield f"volume {name} is no longer attached: its old file stays in old disk {old_disk.id}"

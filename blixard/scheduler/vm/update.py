@@ -261,6 +261,14 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         changed.append(BY_NAME["user_data"])
         # The user-data is plain text here. It is encrypted when the command is proposed.
         spec = replace(spec, user_data=desired.spec.user_data)
+    if spec.image != record.spec.image:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"cannot be changed on an existing VM without replacing its root disk: to rebuild "
+            f"{record.name}, use 'blixard vm rebuild', or on_image_change=rebuild in a task",
+            field="spec.image",
+            reason=Reason.REBUILD_REQUIRED,
+        )
     for field in changed:
         if change_of(field, record.spec, spec) is Change.NEVER:
             raise BlixardError(
@@ -434,7 +442,7 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         values["protect"] = desired.spec.protect.complete()
     for name, value in list(values.items()):
         current = getattr(record.spec, name)
-        if value == current or _is_equivalent(record, name, value):
+        if value == current or is_equivalent(record, name, value):
             values[name] = current
         elif BY_NAME[name].default is not None and not value:
             values[name] = BY_NAME[name].default
@@ -444,7 +452,7 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     return replace(record.spec, **values)
 
 
-def _is_equivalent(record: VmRecord, name: str, value: object) -> bool:
+def is_equivalent(record: VmRecord, name: str, value: object) -> bool:
     """Return whether a requested value is equivalent to the VM's current value."""
     if name == "image":
         wanted, version, sha256 = validate.image_reference(str(value))

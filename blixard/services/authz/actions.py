@@ -30,7 +30,7 @@ from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_backup import relabelled
 from blixard.model.vm_fields import differing
-from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm, ReturnToOldDisk
+from blixard.model.vm_recovery import DeleteOldDisk, RebuildVm, RecoverVm, ReturnToOldDisk
 from blixard.scheduler.vm.update import effective_power
 from blixard.schema.methods import METHODS
 from blixard.security.policy import CLUSTER, Resource
@@ -345,6 +345,15 @@ def _return_actions(state: ClusterState, body: ReturnToOldDisk, called: str) -> 
     return _recovery_actions(state.vms[body.uuid], node, starts=body.starts)
 
 
+def _rebuild_actions(state: ClusterState, body: RebuildVm, called: str) -> Iterator[Action]:
+    """Yield the actions of a rebuild, which also counts as deleting and creating the VM."""
+    vm = state.vms[body.uuid]
+    rebuilt = replace(vm, image=body.image, spec=replace(vm.spec, image=body.image))
+    yield Action("VmService/RebuildVm", resource_of(vm))
+    yield Action("VmService/DeleteVm", resource_of(vm), implied=True)
+    yield Action(CREATE_VM, resource_of(rebuilt), implied=True)
+
+
 def _recovery_actions(vm: VmRecord, node: str, *, starts: bool) -> Iterator[Action]:
     on_target = replace(resource_of(vm), node=node)
     yield from (
@@ -512,6 +521,7 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     c.BeginMigration: _begin_migration_actions,
     c.BeginPlan: _begin_plan_actions,
     ReturnToOldDisk: _return_actions,
+    RebuildVm: _rebuild_actions,
     RecoverVm: _failover_actions,
     DeleteOldDisk: _delete_old_disk_actions,
     c.RevertVm: _revert_vm_actions,

@@ -275,9 +275,15 @@ def _newly_attached_volumes(
     )
 
 
+def _requested_spec(call: Call) -> object:
+    if isinstance(call.request, r.RebuildVmRequest):
+        return VmSpec(image=call.request.image)
+    return getattr(call.request, "spec", None)
+
+
 def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     """Return the images that the request newly uses as a VM's base image or in a CD-ROM drive."""
-    spec = getattr(call.request, "spec", None)
+    spec = _requested_spec(call)
     if call.method.resource is not ResourceKind.VM or not isinstance(spec, VmSpec):
         return ()
     _, _, record = _find_vm(state, call.request)
@@ -310,7 +316,7 @@ def named_records(call: Call, state: ClusterState) -> dict[str, Record]:
     records: dict[str, Record | None] = {SUBJECT_FIELD: find(state, call.request)[2]}
     if call.method.resource is ResourceKind.VM:
         records["clone_of"] = _clone_source(state, call.request)
-        spec = getattr(call.request, "spec", None)
+        spec = _requested_spec(call)
         if isinstance(spec, VmSpec):
             records |= {
                 f"disk {disk.volume}": state.volumes.get(disk.volume) for disk in spec.disks

@@ -164,13 +164,19 @@ def with_catalog_advice(
         try:
             return await handler(ctx, request)
         except BlixardError as error:
-            if error.code is Code.NOT_FOUND and error.field == "spec.image":
-                error.message = f"there is no image {image} yet, but the image catalogue has it: "
-                if ctx.call.principal.tenants:
-                    error.message += "ask an administrator to "
-                else:
-                    error.reason = Reason.IMAGE_NOT_PULLED.value
-                error.message += f"run `blixard image pull {image}`"
+            add_pull_advice(ctx, error, image)
             raise
 
     return handle
+
+
+def add_pull_advice(ctx: CallContext, error: BlixardError, image: str) -> None:
+    """Reword the error about a missing image if the catalogue has that image."""
+    is_missing = error.code is Code.NOT_FOUND and error.field in {"spec.image", "image"}
+    if is_missing and image in ctx.node_ctx.image_ports.catalog:
+        error.message = f"there is no image {image} yet, but the image catalogue has it: "
+        if ctx.call.principal.tenants:
+            error.message += "ask an administrator to "
+        else:
+            error.reason = Reason.IMAGE_NOT_PULLED.value
+        error.message += f"run `blixard image pull {image}`"

@@ -156,7 +156,8 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             detail = f"old disk {disk.id} on {disk.node} may have writes that the VM lacks"
         elif not (disk.awaited or disk.deleting):
             kind, severity = ProblemKind.OLD_DISK, Severity.INFO
-            summary = f"a failover left an old disk of VM {disk.name} on {disk.node}"
+            cause = "rebuild" if disk.is_root_only else "failover"
+            summary = f"a {cause} left an old disk of VM {disk.name} on {disk.node}"
             detail = f"the files use {format_bytes(disk.size_bytes)}"
         else:
             continue
@@ -182,6 +183,8 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     vm = state.vms.get(disk.vm)
     if is_needed(state, disk) or (vm and disks_at_risk_reason(state, vm)):
         return "keep the old disk until the VM's current disks are known to be intact"
+    if disk.is_root_only:
+        return f"if the VM will not return to this disk, run 'blixard vm old-disk delete {disk.id}'"
     remedy = (
         "save the data that you need from the files in 'blixard vm old-disk list', then run "
         f"'blixard vm old-disk delete {disk.id}'"

@@ -109,7 +109,8 @@ async def _check_local_disks(
 async def _old_disk_problem(node_ctx: NodeContext, vm: VmRecord, key: str) -> str:
     """Return why the files of a local old disk cannot become the VM's disks, or ''."""
     state, backend = node_ctx.state, node_ctx.hypervisor()
-    pools = disk_pools(state, require_old_disk(state, vm, key))
+    old_disk = require_old_disk(state, vm, key)
+    pools, sha256 = disk_pools(state, old_disk), (old_disk.origin or vm).image_sha256
     if await in_thread(VmFiles(node_ctx.files.old_disk_directories(key)[0]).overlays):
         return f"old disk {key} still has the overlays of an interrupted migration"
     for disk in disks_of(state, vm):
@@ -121,7 +122,7 @@ async def _old_disk_problem(node_ctx: NodeContext, vm: VmRecord, key: str) -> st
             path = streaming
         if not await in_thread(partial(_is_present, path)):
             return f"on {node_ctx.node}, {path} is missing"
-        base = "" if name else str(node_ctx.images.path(vm.image_sha256))
+        base = "" if name else str(node_ctx.images.path(sha256))
         if problem := await backend.check_disk(str(path), base_path=base):
             return f"on {node_ctx.node}, {path} {problem}"
         if (

@@ -84,4 +84,6 @@ def _old_disk_view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
         split_brain_at_ms=disk.split_brain_at_ms or 0,
         needed=not disk.data_lost and is_needed(state, disk),
         vm_name=vm.name if (vm := state.vms.get(disk.vm)) and vm.owner == disk.owner else "",
+        root_only=disk.is_root_only,
+        image=disk.origin.image.key if disk.origin and disk.origin.image else "",
     )

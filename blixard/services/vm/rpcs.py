@@ -11,9 +11,17 @@ from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.snapshots import DESCRIPTION_MAX
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import NO_RULE, Rule, if_given, optional
-from blixard.model.syntax.validate import NETWORKS, SPEC, VM_NAME, VOLUME_SIZE, line
+from blixard.model.syntax.validate import (
+    IMAGE_REFERENCE,
+    NETWORKS,
+    SPEC,
+    VM_NAME,
+    VOLUME_SIZE,
+    line,
+)
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_fields import BY_NAME
+from blixard.model.vm_recovery import REBUILD_LEVEL
 from blixard.scheduler.vm.create import check_boot_source
 from blixard.scheduler.vm.update import given_fields
 from blixard.services.base.pages import PAGE_RULES
@@ -37,6 +45,7 @@ from blixard.services.validation.fields import (
 from blixard.services.vm import deleted
 from blixard.services.vm.live_copy import cancel_live_copy
 from blixard.services.vm.lost_disks import recreate_vm_disk
+from blixard.services.vm.rebuild import rebuild_vm
 from blixard.services.vm.service import VmService
 from blixard.services.vm.snapshots import SnapshotService
 from blixard.services.vm.start_without_quorum import start_vm_alone
@@ -155,6 +164,12 @@ RPCS = (
         level=VM_RETENTION_LEVEL,
     ),
     Rpc(r.PurgeDeletedVmRequest, deleted.purge_deleted_vm, _DELETED_VM, level=VM_RETENTION_LEVEL),
+    Rpc(
+        r.RebuildVmRequest,
+        rebuild_vm,
+        {**NAME, "image": IMAGE_REFERENCE},
+        level=REBUILD_LEVEL,
+    ),
     Rpc(
         r.RecreateVmDiskRequest,
         recreate_vm_disk,

@@ -23,6 +23,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken
 from blixard.model.tenant import DEFAULT, OWNERSHIP_LEVEL, SHARED, stored
 from blixard.model.vm import DiskSpec
+from blixard.model.vm_recovery import RebuildVm
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.state.backup import restores
 from blixard.state.backup.live_copies import replaced_record
@@ -131,6 +132,7 @@ def tenant_usage(state: ClusterState, tenant: str, level: int) -> Amounts:
         + sum(
             _cancellation_mib(state, vm) for vm in vms if vm.live_copy and level >= OWNERSHIP_LEVEL
         )
+        + _former_roots_mib(state, tenant)
         + sum(_ceil_mib(vm.disk_bytes) + _replica_mib(state, vm) for vm in vms),
         images=sum(1 for image in state.images.values() if image.tenant == stored_tenant),
     )
@@ -148,6 +150,14 @@ def _cancellation_mib(state: ClusterState, vm: VmRecord) -> int:
         for record, volumes in ((earlier, vm.live_copy.replaced.volumes), (vm, tuple(copied)))
     )
     return max(0, then - now)
+
+
+def _former_roots_mib(state: ClusterState, tenant: str) -> int:
+    """Return the size of the root disks that a tenant's rebuilds have left on the nodes."""
+    disks = (
+        disk for disk in state.old_disks.values() if disk.is_root_only and disk.owner == tenant
+    )
+    return sum(_ceil_mib(disk.origin.disk_bytes) for disk in disks if disk.origin)
 
 
 def _retained_mib(state: ClusterState, tenant: str) -> int:
@@ -186,6 +196,8 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
             )
             if name == "disk_mib" and (retained_mib := _retained_mib(state, tenant)):
                 message += f"; deleted VMs use {retained_mib}: see 'blixard vm deleted'"
+            if name == "disk_mib" and (former_mib := _former_roots_mib(state, tenant)):
+                message += f"; former root disks use {former_mib}: see 'blixard vm old-disk list'"
             raise Refused(Code.RESOURCE_EXHAUSTED, message, field=field)
 
 
@@ -279,6 +291,8 @@ def _added_usage_without_replicas(
                 memory_mib=new_size.memory_mib - old_size.memory_mib,
                 disk_mib=disk + _added_volume_mib(state, body.spec.disks, body.volumes),
             )
+        case RebuildVm() if (vm := state.vms.get(body.uuid)) is not None:
+            return vm.owner, Amounts(disk_mib=_ceil_mib(vm.disk_bytes))
         case c.RevertVm() if level >= c.TAKEN_LEVEL and body.uuid in state.vms:
             vm = state.vms[body.uuid]
             old_size, new_size = taken(vm), taken(vm, revert_to=body.snapshot)

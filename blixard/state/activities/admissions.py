@@ -116,7 +116,15 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
         admitted=(_A.DRILL, _A.LIVE_COPY, _A.CLONING, _A.SNAPSHOT, *_BACKGROUND),
     ),
     Action.CLONE: Admission(
-        refused=(_A.DRILL, _A.DELETION, _A.MIGRATION, _A.CLONING, _A.RESTORE, *_SNAPSHOT_WORK),
+        refused=(
+            _A.DRILL,
+            _A.DELETION,
+            _A.MIGRATION,
+            _A.CLONING,
+            _A.RESTORE,
+            _A.REBUILD,
+            *_SNAPSHOT_WORK,
+        ),
         waits=REMOTE_READS,
         admitted=(
             _A.HANDOVER,
@@ -135,7 +143,7 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
     ),
     Action.BACK_UP: Admission(
         refused=(_A.DRILL, _A.DELETION),
-        waits=(*REMOTE_READS, _A.DISK_MOVE, _A.MIGRATION),
+        waits=(*REMOTE_READS, _A.REBUILD, _A.DISK_MOVE, _A.MIGRATION),
         admitted=(
             _A.HANDOVER,
             _A.FAILOVER,
@@ -169,6 +177,18 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
             *_BACKGROUND,
         ),
     ),
+    Action.REBUILD: Admission(
+        refused=(
+            _A.DRILL,
+            _A.DELETION,
+            _A.LIVE_COPY,
+            *EXCLUSIVE,
+            _A.CLONING,
+            *CLONE_SOURCES,
+            *_SNAPSHOT_WORK,
+            *_BACKGROUND,
+        ),
+    ),
     Action.REPLACE_LOST_DISK: Admission(
         refused=(*EXCLUSIVE, _A.DELETION),
         admitted=(
@@ -185,7 +205,15 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
         admitted=(_A.DRILL, _A.LIVE_COPY, _A.CLONING, *_SNAPSHOT_WORK, *_BACKGROUND),
     ),
     Action.HAND_OVER: Admission(
-        refused=(_A.DELETION, _A.HANDOVER, _A.RESTORE, _A.DISK_MOVE, _A.MIGRATION, *CLONE_SOURCES),
+        refused=(
+            _A.DELETION,
+            _A.HANDOVER,
+            _A.RESTORE,
+            _A.REBUILD,
+            _A.DISK_MOVE,
+            _A.MIGRATION,
+            *CLONE_SOURCES,
+        ),
         admitted=(
             _A.DRILL,
             _A.LIVE_COPY,
@@ -197,7 +225,7 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
         ),
     ),
     Action.FAIL_OVER: Admission(
-        refused=(_A.DELETION, _A.LIVE_COPY, _A.MIGRATION),
+        refused=(_A.DELETION, _A.LIVE_COPY, _A.MIGRATION, _A.REBUILD),
         admitted=(
             _A.DRILL,
             _A.HANDOVER,
@@ -222,6 +250,7 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
             _A.MIGRATION,
             _A.HANDOVER,
             _A.RESTORE,
+            _A.REBUILD,
             _A.DISK_MOVE,
             *CLONE_SOURCES,
         ),

@@ -15,6 +15,7 @@ class Activity(StrEnum):
     FAILOVER = "failover"
     RETURN = "return to an old disk"
     RESTORE = "restore"
+    REBUILD = "rebuild"
     DISK_MOVE = "disk move"
     MIGRATION = "migration"
     CLONING = "creation as a clone"
@@ -32,6 +33,7 @@ EXCLUSIVE = (
     Activity.FAILOVER,
     Activity.RETURN,
     Activity.RESTORE,
+    Activity.REBUILD,
     Activity.DISK_MOVE,
     Activity.MIGRATION,
 )
@@ -63,6 +65,7 @@ class Action(StrEnum):
     MIGRATE = "migrate"
     RESTORE = "restore in place"
     RESTORE_FENCED = "restore, with the host off"
+    REBUILD = "rebuild"
     REPLACE_LOST_DISK = "replace a lost disk"
     UNDO_LIVE_RESTORE = "cancel a live restore in place"
     HAND_OVER = "hand over"

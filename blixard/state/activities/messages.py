@@ -18,7 +18,7 @@ from blixard.state.pools.disks import moving_disk
 
 def explain(state: ClusterState, vm: VmRecord, activity: Activity, action: Action) -> str:
     """Return the message for an activity that is in progress."""
-    if activity in EXCLUSIVE:
+    if activity in EXCLUSIVE and activity is not Activity.REBUILD:
         return _exclusive(state, vm, action)
     if activity is Activity.LIVE_COPY:
         return _live_copy(state, vm, action)

@@ -14,6 +14,7 @@ from blixard.model.verification import VerificationState
 from blixard.model.vm import SnapshotState, VmState
 from blixard.state.activities.kinds import Activity, Disks, Fate, NodeActivity, Resource
 from blixard.state.cluster import ClusterState
+from blixard.state.indexes.on_demand import awaited_roots
 from blixard.state.pools.disks import moving_disk
 
 
@@ -46,6 +47,13 @@ def changing_snapshots(vm: VmRecord) -> list[tuple[str, SnapshotState]]:
     """Return the name and the state of each snapshot that is being taken or deleted."""
     changing = {SnapshotState.CREATING, SnapshotState.DELETING}
     return [(kept.name, kept.state) for kept in vm.kept_snapshots if kept.state in changing]
+
+
+def is_rebuilding(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the paths of a rebuilt VM still hold its former root disk."""
+    if vm.root_epoch is UNSET or vm.recovering:
+        return False
+    return (vm.uuid, vm.node) in awaited_roots(state.old_disks)
 
 
 def _is_verifying(state: ClusterState, vm: VmRecord) -> bool:
@@ -137,6 +145,13 @@ TRAITS: Mapping[Activity, Traits] = {
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
         field="restoring",
+    ),
+    Activity.REBUILD: Traits(
+        is_active=is_rebuilding,
+        reserves={},
+        disks=Disks.PENDING,
+        at_shutdown=Fate.RESUMES,
+        at_removal=Fate.ENDS,
     ),
     Activity.DISK_MOVE: Traits(
         is_active=lambda state, vm: moving_disk(state, vm) is not None,

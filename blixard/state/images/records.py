@@ -20,6 +20,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images import boot_traces
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
+from blixard.state.replication import former_roots
 
 
 def check_importing_proposer(
@@ -146,7 +147,17 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
             field="name",
         )
     _check_no_deleted_user(state, image, is_last_record=len(same_content) == 1)
+    _check_no_old_disk(state, image)
     return boot_traces.without_orphans(replace(state, images=state.images.remove(key))), key
+
+
+def _check_no_old_disk(state: ClusterState, image: ImageRecord) -> None:
+    users = [disk for disk, key, _ in former_roots.kept_images(state) if key == image.key]
+    if disk := min(users, key=lambda disk: disk.id, default=None):
+        message = f"the content of image {image.key} is in use"
+        if image.owner in {disk.owner, SHARED}:
+            message = f"old disk {disk.id} of VM {disk.name} needs image {image.key}"
+        raise Refused(Code.FAILED_PRECONDITION, message, field="name")
 
 
 def _check_no_deleted_user(

@@ -24,6 +24,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 from blixard.state.pools.failover import vms_covered_by
+from blixard.state.replication import former_roots
 
 RuleResult = tuple[ClusterState, str]
 
@@ -79,7 +80,7 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
     for vm in vms:
         for _, sha256 in vm.images:
             users.setdefault(sha256, vm)
-    return users
+    return _former_users_on(state, node) | users
 
 
 def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
@@ -87,7 +88,15 @@ def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
     covered = (vm.uuid for vm in vms_covered_by(state, node))
     uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()), covered)
     vms = chain((state.vms[uuid] for uuid in uuids), _retained_on(state, node))
-    return any(needed == sha256 for vm in vms for _, needed in vm.images)
+    is_current = any(needed == sha256 for vm in vms for _, needed in vm.images)
+    return is_current or sha256 in _former_users_on(state, node)
+
+
+def _former_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
+    """Map the SHA-256 of each image that an old disk on the node keeps to that disk's VM."""
+    kept = former_roots.kept_images(state)
+    users = sorted((sha256, disk.vm) for disk, _, sha256 in kept if disk.node == node)
+    return {sha256: state.vms[uuid] for sha256, uuid in users}
 
 
 def _retained_on(state: ClusterState, node: str) -> list[VmRecord]:

@@ -53,3 +53,11 @@ def occupied_uuids(old_disks: Mapping[str, OldDiskRecord]) -> Mapping[str, Colle
         if old_disk.awaited:
             by_node[old_disk.node].update((old_disk.vm, *old_disk.volumes))
     return dict(by_node)
+
+
+@_ForLatestTable
+def awaited_roots(
+    old_disks: Mapping[str, OldDiskRecord],
+) -> Mapping[tuple[str, str], OldDiskRecord]:
+    """Return the former root disks that have yet to be set aside, by VM and node."""
+    return {(d.vm, d.node): d for d in old_disks.values() if d.awaited and d.is_root_only}

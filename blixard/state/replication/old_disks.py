@@ -28,7 +28,7 @@ from blixard.model.vm_recovery import (
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Resource
 from blixard.state.cluster import ClusterState
-from blixard.state.indexes.on_demand import occupied_uuids
+from blixard.state.indexes.on_demand import awaited_roots, occupied_uuids
 from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_of
@@ -47,12 +47,20 @@ def record_old_disk(
 
     :param volumes: the names of the volumes.
     """
+    names = {state.volumes[name].uuid: name for name in sorted(volumes)}
+    if root := awaited_roots(state.old_disks).get((vm.uuid, node)):
+        # The VM's paths still hold the former root disk, for which two records would compete.
+        return _put(state, _with_volumes(state, root, names))
     if node == vm.node and (unused := state.old_disks.get(vm.returning_to)) is not None:
         # The VM leaves before its return is complete, so the node may have put back only some
         # files. Setting them aside under the same ID makes the old disk whole again. The node has
         # not begun while other files still occupy the VM's paths.
         has_begun = not old_files_blocker(state, vm, node)
-        return _put(state, replace(unused, paths=())) if has_begun else state
+        return (
+            _put(state, replace(_with_volumes(state, unused, names), paths=()))
+            if has_begun
+            else state
+        )
     key = f"{vm.uuid} {node} {vm.permit_epoch} {state.clock_ms}"
     while (key := hashlib.sha256(key.encode()).hexdigest()[:ID_CHARACTERS]) in state.old_disks:
         pass
@@ -62,8 +70,7 @@ def record_old_disk(
         name=vm.name,
         node=node,
         at_ms=state.clock_ms,
-        volumes={uuid: f"replaced-{uuid}" for uuid in _replaced_volumes(state, vm)}
-        | {state.volumes[name].uuid: name for name in sorted(volumes)},
+        volumes={uuid: f"replaced-{uuid}" for uuid in _replaced_volumes(state, vm)} | names,
         tenant=vm.tenant,
         origin=_origin(state, vm) if state.level >= OLD_DISK_RETURN_LEVEL else UNSET,
     )
@@ -75,6 +82,18 @@ def _replaced_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
     if state.level < c.ACTIVITIES_LEVEL or not vm.restoring or vm.restoring.host_is_off:
         return ()
     return vm.restoring.volumes
+
+
+def _with_volumes(
+    state: ClusterState, old_disk: OldDiskRecord, names: dict[str, str]
+) -> OldDiskRecord:
+    """Add to a former root disk the volumes that its VM leaves on the same node."""
+    if not (names and old_disk.origin and old_disk.is_root_only):
+        return old_disk
+    locations = {name: state.volumes[name].location for name in names.values()}
+    pools = {name: place.pool for name, place in locations.items() if not place.is_shared}
+    origin = replace(old_disk.origin, pools=old_disk.origin.pools | pools, is_root_only=UNSET)
+    return replace(old_disk, volumes=names, origin=origin, deleting=False, data_lost=UNSET)
 
 
 def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:

@@ -13,6 +13,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
+from blixard.state.replication import former_roots
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import known_damage
@@ -29,7 +30,7 @@ def recorded_points(state: ClusterState, vm: VmRecord, now_ms: int) -> list[Reco
         if replica.node != vm.node and (replica.is_whole or replica.is_damaged)
     )
     old_disks = (
-        _old_disk_point(state, old_disk)
+        _old_disk_point(state, vm, old_disk)
         for old_disk in state.old_disks.values()
         if old_disk.vm == vm.uuid and old_disk.id != vm.returning_to
         # The node postpones a deletion while the VM may need the old disk.
@@ -73,15 +74,18 @@ def _replica_point(state: ClusterState, replica: StandbyRecord) -> RecoveryPoint
     )
 
 
-def _old_disk_point(state: ClusterState, old_disk: OldDiskRecord) -> RecoveryPoint:
+def _old_disk_point(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord) -> RecoveryPoint:
     problem = _node_problem(state, old_disk.node)
+    problem = problem or former_roots.volumes_blocker(vm, old_disk)
     if not problem and old_disk.awaited:
         problem = f"node {old_disk.node} has not reported its files yet"
-    verdict, defect = PointVerdict.UNCHECKED, ""
+    verdict, note = PointVerdict.UNCHECKED, ""
+    if old_disk.is_root_only and old_disk.origin and old_disk.origin.image:
+        note = f"the former root disk, based on {old_disk.origin.image.key or 'no image'}"
     if not old_disk.awaited and ROOT not in disk_pools(state, old_disk):
-        verdict, defect = PointVerdict.DAMAGED, "the root disk is missing"
+        verdict, note = PointVerdict.DAMAGED, "the root disk is missing"
     elif old_disk.is_damaged:
-        verdict, defect = PointVerdict.DAMAGED, "the disks were damaged when the VM left them"
+        verdict, note = PointVerdict.DAMAGED, "the disks were damaged when the VM left them"
     return RecoveryPoint(
         kind=PointKind.OLD_DISK,
         id=old_disk.id,
@@ -89,7 +93,7 @@ def _old_disk_point(state: ClusterState, old_disk: OldDiskRecord) -> RecoveryPoi
         at_ms=old_disk.data_at_ms,
         reachable=not problem,
         verdict=verdict,
-        message=problem or defect,
+        message=problem or note,
     )
 
 

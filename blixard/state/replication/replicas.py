@@ -23,7 +23,7 @@ RuleResult = tuple[ClusterState, str]
 def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> RuleResult:
     """Record the replicas that the VM's node reports, if its run permit is still current."""
     vm = permits.require_vm(state, body.uuid)
-    if body.epoch != vm.permit_epoch:
+    if body.epoch != vm.permit_epoch or any(map(vm.has_former_root, body.standbys)):
         raise Refused(Code.CONFLICT, f"the run permit of VM {vm.name} has changed")
     nodes = [replica.node for replica in body.standbys]
     if vm.node in nodes or len(set(nodes)) < len(nodes):

@@ -23,6 +23,7 @@ from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, Action, Activity
+from blixard.state.activities.traits import is_rebuilding
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.indexes import macs
@@ -337,6 +338,8 @@ def _without_temporary_volumes(state: ClusterState, vm: VmRecord) -> ClusterStat
 def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleResult:
     """Record the observed state that the VM's node reports, if the transition is legal."""
     vm = permits.require_vm(state, body.uuid)
+    if is_rebuilding(state, vm):  # A report of the former disk would make the new disk seem lost.
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if not may_follow(vm.report.state, body.report.state):
         raise Refused(
             Code.FAILED_PRECONDITION,

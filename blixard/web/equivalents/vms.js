@@ -96,6 +96,10 @@ export const VM_MAPPINGS = {
   "VmService/ResumeVm": power("Resume", "started"),
   "VmService/DeleteVm": deleteVm,
 
+  "VmService/RebuildVm": ({ name, image }) => ({
+    task: task("Rebuild", name, "vm", { name, image, on_image_change: "rebuild" }),
+    commands: [command("vm rebuild", [name], { image, yes: true })],
+  }),
   "VmService/RecreateVmDisk": ({ name, volume, firmware_state }) => ({
     task: task(`Recreate ${firmware_state ? "the firmware state" : "a lost disk"} of`, name, "vm_recreate_disk", {
       name,

@@ -58,7 +58,7 @@ HARMLESS = {
     "remove_ingress.description remove_egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
-    "nics.static_addresses nics.gateways "
+    "nics.static_addresses nics.gateways on_image_change "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
     "boot_order cpu_model hardware_revision devices video "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "

@@ -21,9 +21,10 @@ from blixard.model.replicated.records import Cloning, Restoring, VmReport
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
 from blixard.model.verification import VerificationRecord
 from blixard.model.vm import DiskSpec, Power, PowerAction, SnapshotState, VmState
-from blixard.model.vm_recovery import RecoverVm, RecoveryRecord, ReturnToOldDisk
+from blixard.model.vm_recovery import RebuildVm, RecoverVm, RecoveryRecord, ReturnToOldDisk
 from blixard.model.volume import VolumeRecord
 from blixard.state.activities.kinds import Action, Activity
+from blixard.state.replication.former_roots import with_root_only
 from blixard.state.replication.old_disks import record_old_disk
 from blixard.state.tables import vms as vm_table
 from tests.support.clusters.ha_model import HaCluster
@@ -47,6 +48,7 @@ _FIELDS: dict[Activity, dict[str, Any]] = {
     Activity.FAILOVER: {"recovery": replace(_RECOVERY, awaits_takeover=True)},
     Activity.RETURN: {"recovery": replace(_RECOVERY, old_disk="other", awaits_old_disk=True)},
     Activity.RESTORE: {"restoring": Restoring("staged", "nas", "b")},
+    Activity.REBUILD: {"root_epoch": 0},
     Activity.DISK_MOVE: {"root_location": DiskLocation(target="fast")},
     Activity.MIGRATION: {"moving": "move"},
     Activity.CLONING: {"clone_of": "bystander"},
@@ -106,6 +108,9 @@ class Situation(HaCluster):
                 self.state = vm_table.put(self.state, replace(self._clone("a").vm, cloning=UNSET))
             case Activity.CLONE_SOURCE:
                 self.state = vm_table.put(self.state, self._clone("b").vm)
+            case Activity.REBUILD:
+                recorded = record_old_disk(self.state, self.vm(), "n1", ())
+                self.state = with_root_only(self.state, recorded)
             case Activity.BACKUP:
                 backup = BackupOperationRecord(
                     id="b",
@@ -154,6 +159,7 @@ class Situation(HaCluster):
                 operation=migration_record("new", "web"), expect_revision=vm.revision
             ),
             Action.RESTORE: c.ImportVm(image=image, vm=restored),
+            Action.REBUILD: RebuildVm(**this, image=image.key, image_sha256=image.sha256),
             Action.HAND_OVER: BeginHandover(
                 **this, expect_since_ms=vm.since_ms, reason="", is_automatic=False
             ),

@@ -78,6 +78,7 @@ def test_the_rules_refuse_exactly_the_declared_actions(activity: Activity) -> No
         Action.FAIL_OVER_FENCED: host_off,
         Action.RETURN_FENCED: host_off,
         Action.RESTORE: no_snapshots,
+        Action.REBUILD: cluster if activity is Activity.SNAPSHOT else no_snapshots,
     }
     for action in cluster.commands():
         used = special.get(action, cluster)

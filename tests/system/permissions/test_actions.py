@@ -170,6 +170,7 @@ WITHOUT_ALTERNATIVE = {
     *(f"ClusterService/{verb}MaintenanceLock" for verb in ("Acquire", "Renew", "Release")),
     *("ClusterService/SetRestorePause", "ClusterService/DeclareLost"),
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
+    "VmService/RebuildVm",
     *("VmService/RecreateVmDisk", "VmService/CancelLiveCopy", "PoolService/AdoptDisk"),
     *("TrashService/AddToTrash", "TrashService/RestoreFromTrash", "TrashService/PurgeTrash"),
     *("PoolService/SetPool", "PoolService/DeletePool"),

@@ -85,6 +85,15 @@ def create_case(name: str) -> Case:
     return Case("vm.create", "/create-vm", steps, fields, {f"vm/{name}": vm})
 
 
+@scenario("vm.rebuild")
+def rebuild(cluster: WebCluster, directory: Path) -> Rounds:
+    create_vms(cluster, "app", running=False)
+    (image := directory / "next.raw").write_bytes(b"2" * 1024)
+    cluster.client.upload_image(image, "next", "2")
+    fields = {"image": "next:2", "confirmation": "app"}
+    yield [on_vm("vm.rebuild", "app", "Rebuild", fields, {"image": "next:2", "state": "stopped"})]
+
+
 @scenario("vm.start vm.stop vm.restart vm.pause vm.resume vm.migrate vm.clone vm.rename vm.delete")
 def vm_actions(cluster: WebCluster, _directory: Path) -> Rounds:
     create_vms(cluster, "start delete-off", running=False)

@@ -29,11 +29,12 @@ const COLUMNS = [
     label: "State",
     cell: (disk) => html`<span class="row">
       <${State} value=${disk.state} />${disk.split_brain_at_ms > 0 && html`<${Badge} tone="danger">Split brain<//>`}
+      ${disk.root_only && html`<${Badge}>Root disk from ${disk.image || "no image"}<//>`}
     </span>`,
   },
   {
     id: "at",
-    label: "Failed over",
+    label: "Kept since",
     wide: true,
     sort: (disk) => disk.at_ms,
     cell: (disk) => html`<${Time} ms=${disk.at_ms} />`,
@@ -68,7 +69,7 @@ export function OldDisks({ node = "" }) {
   const disks = useCall("NodeService/ListOldDisks", { node }, { refresh: useChanges("old_disks") }).data?.old_disks;
   if (!disks?.length) return null;
   return html`<${Card} flush title="Old disks"
-    subtitle="A failover leaves the VM's disks on its former host. They may hold writes that the replica lacked.">
+    subtitle="A failover leaves the VM's disks on its former host. They may hold writes that the replica lacked. A rebuild leaves the former root disk.">
     <${Table} label="Old disks" columns=${COLUMNS} rows=${disks} />
   <//>`;
 }
@@ -77,7 +78,7 @@ export function OldDisks({ node = "" }) {
 export function DeleteOldDiskDialog({ disk, onClose }) {
   const [dataLost, setDataLost] = useState(false);
   const summary = html`<p>
-      The data that ${disk.name} wrote on ${disk.node} after its last replication will be lost permanently.
+      The data that ${disk.name} wrote ${disk.root_only ? "to this root disk" : `on ${disk.node} after its last replication`} will be lost permanently.
     </p>
     ${disk.paths.map((path) => html`<p class="mono small">${path}</p>`)}`;
   return html`<${ChangeDialog} kind="old-disk.delete" title=${`Delete the old disk of ${disk.name}`} confirm="Delete"

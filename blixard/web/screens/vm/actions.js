@@ -6,6 +6,7 @@ import { snapshot } from "../../store/cluster.js";
 import { CloneDialog, DeleteDialog, FailoverDialog, MigrateDialog, RenameDialog } from "./dialogs.js";
 import { RecreateDiskDialog, RecreateFirmwareDialog, RestoreFirmwareDialog } from "./lost-disks.js";
 import { PauseDialog, RestartDialog, ResumeDialog, StartDialog, StopDialog } from "./power-dialogs.js";
+import { RebuildDialog } from "./rebuild.js";
 
 /** @import { MenuAction } from "../../components/menu.js" */
 /** @typedef {Schema<"VmSummary">} VmRow */
@@ -61,6 +62,7 @@ export function actionsOf(vm) {
       RecreateFirmwareDialog,
       true,
     ),
+    rebuild: off && opens("Rebuild", "restore", "VmService/RebuildVm", RebuildDialog, true),
     clone: opens("Clone", "copy", "VmService/CloneVm", CloneDialog),
     rename: opens("Rename", "label", "VmService/RenameVm", RenameDialog),
     delete: opens("Delete", "delete", "VmService/DeleteVm", DeleteDialog, true),
@@ -79,6 +81,7 @@ export function vmActions(vm) {
     "separator",
     ...[actions.console, actions.edit, actions.migrate, actions.failover, actions.clone, actions.rename],
     "separator",
+    actions.rebuild,
     actions.delete,
   ];
 }

@@ -263,25 +263,40 @@ options:
             type: str
             aliases:
               - every_seconds
-      force: &id014
+      on_image_change: &id014
+        description:
+          - What to do if the VM exists with another image than O(vms[].image).
+          - V(rebuild) applies the other options, shuts the guest down, gives the VM a new root disk,
+            and starts a VM that was running. The VM keeps its identity, addresses, volumes and backups.
+            The former root disk becomes an old disk, to which M(blixard.core.blixard_vm_recover) can
+            return the VM.
+          - Only an image with a version causes a rebuild. A VM with snapshots, with deletion protection,
+            or with its root disk in a shared pool is refused.
+          - The default is V(fail).
+        type: str
+        choices:
+          - fail
+          - rebuild
+        version_added: 0.18.0
+      force: &id015
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      data_lost: &id015
+      data_lost: &id016
         description:
           - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
             own disks are lost, damaged or unreachable.
           - The default is V(false).
         type: bool
         version_added: 0.17.0
-      stop_timeout: &id016
+      stop_timeout: &id017
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id017
+      wait_for: &id018
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -312,11 +327,11 @@ options:
           - applied
           - copied
           - cloud_init
-      wait_for_console: &id018
+      wait_for_console: &id019
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id019
+      node: &id020
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -329,7 +344,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id020
+      clone_of: &id021
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -344,21 +359,21 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists, and with O(vms[].state=absent).
         type: str
-      from_snapshot: &id021
+      from_snapshot: &id022
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id022
+      description: &id023
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      deletion_protection: &id023
+      deletion_protection: &id024
         description:
           - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
           - To delete a protected VM, set V(false) in an earlier task.
         type: bool
         version_added: 0.14.0
-      vcpus: &id024
+      vcpus: &id025
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -366,7 +381,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id025
+      memory: &id026
         description:
           - Memory of the guest. A change up to O(vms[].max_memory) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -375,14 +390,14 @@ options:
         type: str
         aliases:
           - memory_mib
-      max_vcpus: &id026
+      max_vcpus: &id027
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id027
+      max_memory: &id028
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
@@ -391,7 +406,7 @@ options:
         type: str
         aliases:
           - max_memory_mib
-      cpu_model: &id028
+      cpu_model: &id029
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
             all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
@@ -399,7 +414,7 @@ options:
           - C(blixard cluster platform --cpu-models) lists the models.
         type: str
         version_added: 0.14.0
-      image: &id029
+      image: &id030
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
@@ -407,8 +422,9 @@ options:
             an empty root disk, and needs a disk size and either a CD-ROM or network boot. Cannot be changed
             later.'
           - The default for a new VM is no image.
+          - For another image, the VM needs a rebuild. See O(vms[].on_image_change).
         type: str
-      disk: &id030
+      disk: &id031
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
@@ -417,13 +433,13 @@ options:
         type: str
         aliases:
           - disk_mib
-      cdrom: &id031
+      cdrom: &id032
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. By default, the guest boots from the disc if its root disk is not bootable.
             A change applies to a running guest immediately.'
         type: str
-      image_streaming: &id032
+      image_streaming: &id033
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -436,7 +452,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id033
+      pool: &id034
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -444,7 +460,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id034
+      security_groups: &id035
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -454,21 +470,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id035
+      disk_rate_limit: &id036
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id036
+      disk_iops_limit: &id037
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id037
+      network_rate_limit: &id038
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -476,12 +492,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id038
+      hostname: &id039
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id039
+      user_data: &id040
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -492,7 +508,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id040
+      network_config: &id041
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -500,7 +516,7 @@ options:
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
-      dns_servers: &id041
+      dns_servers: &id042
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Only a VM with a static address can change them later. Changes
@@ -508,7 +524,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      firmware: &id042
+      firmware: &id043
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -517,7 +533,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id043
+      graphics: &id044
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -529,7 +545,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id044
+      os: &id045
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -543,7 +559,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id045
+      disk_bus: &id046
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -555,7 +571,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id046
+      nic_model: &id047
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -568,7 +584,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id047
+      clock: &id048
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -578,31 +594,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id048
+      tpm: &id049
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id049
+      secure_boot: &id050
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id050
+      hyperv: &id051
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id051
+      drivers: &id052
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id052
+      generation_id: &id053
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -610,26 +626,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id053
+      smbios_uuid: &id054
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id054
+      smbios_serial: &id055
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id055
+      secure_boot_2023: &id056
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id056
+      boot_order: &id057
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -638,7 +654,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id057
+      hardware_revision: &id058
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -646,7 +662,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id058
+      devices: &id059
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -655,7 +671,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id059
+      video: &id060
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -667,7 +683,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id060
+      cloud_init_seed: &id061
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -679,7 +695,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id061
+      quiesce_replicas: &id062
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -690,7 +706,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id062
+      quiesce_backups: &id063
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -700,7 +716,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id063
+      ha: &id064
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -714,7 +730,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id064
+      max_loss: &id065
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -723,7 +739,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id065
+      on_crash: &id066
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -733,7 +749,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id066
+      autostart: &id067
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -743,13 +759,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id067
+      autostart_order: &id068
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id068
+      autostart_delay: &id069
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -770,59 +786,60 @@ options:
       disks: *id011
       placement: *id012
       protect: *id013
-      force: *id014
-      data_lost: *id015
-      stop_timeout: *id016
-      wait_for: *id017
-      wait_for_console: *id018
-      node: *id019
-      clone_of: *id020
-      from_snapshot: *id021
-      description: *id022
-      deletion_protection: *id023
-      vcpus: *id024
-      memory: *id025
-      max_vcpus: *id026
-      max_memory: *id027
-      cpu_model: *id028
-      image: *id029
-      disk: *id030
-      cdrom: *id031
-      image_streaming: *id032
-      pool: *id033
-      security_groups: *id034
-      disk_rate_limit: *id035
-      disk_iops_limit: *id036
-      network_rate_limit: *id037
-      hostname: *id038
-      user_data: *id039
-      network_config: *id040
-      dns_servers: *id041
-      firmware: *id042
-      graphics: *id043
-      os: *id044
-      disk_bus: *id045
-      nic_model: *id046
-      clock: *id047
-      tpm: *id048
-      secure_boot: *id049
-      hyperv: *id050
-      drivers: *id051
-      generation_id: *id052
-      smbios_uuid: *id053
-      smbios_serial: *id054
-      secure_boot_2023: *id055
-      boot_order: *id056
-      hardware_revision: *id057
-      devices: *id058
-      video: *id059
-      cloud_init_seed: *id060
-      quiesce_replicas: *id061
-      quiesce_backups: *id062
-      ha: *id063
-      max_loss: *id064
-      on_crash: *id065
-      autostart: *id066
-      autostart_order: *id067
-      autostart_delay: *id068
+      on_image_change: *id014
+      force: *id015
+      data_lost: *id016
+      stop_timeout: *id017
+      wait_for: *id018
+      wait_for_console: *id019
+      node: *id020
+      clone_of: *id021
+      from_snapshot: *id022
+      description: *id023
+      deletion_protection: *id024
+      vcpus: *id025
+      memory: *id026
+      max_vcpus: *id027
+      max_memory: *id028
+      cpu_model: *id029
+      image: *id030
+      disk: *id031
+      cdrom: *id032
+      image_streaming: *id033
+      pool: *id034
+      security_groups: *id035
+      disk_rate_limit: *id036
+      disk_iops_limit: *id037
+      network_rate_limit: *id038
+      hostname: *id039
+      user_data: *id040
+      network_config: *id041
+      dns_servers: *id042
+      firmware: *id043
+      graphics: *id044
+      os: *id045
+      disk_bus: *id046
+      nic_model: *id047
+      clock: *id048
+      tpm: *id049
+      secure_boot: *id050
+      hyperv: *id051
+      drivers: *id052
+      generation_id: *id053
+      smbios_uuid: *id054
+      smbios_serial: *id055
+      secure_boot_2023: *id056
+      boot_order: *id057
+      hardware_revision: *id058
+      devices: *id059
+      video: *id060
+      cloud_init_seed: *id061
+      quiesce_replicas: *id062
+      quiesce_backups: *id063
+      ha: *id064
+      max_loss: *id065
+      on_crash: *id066
+      autostart: *id067
+      autostart_order: *id068
+      autostart_delay: *id069
 """

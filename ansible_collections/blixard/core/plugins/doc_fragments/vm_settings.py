@@ -72,6 +72,7 @@ options:
         missing NAME:VERSION is pulled from the image catalogue. A new VM without an image gets an empty
         root disk, and needs a disk size and either a CD-ROM or network boot. Cannot be changed later.'
       - The default for a new VM is no image.
+      - For another image, the VM needs a rebuild. See O(on_image_change).
     type: str
   disk:
     description:

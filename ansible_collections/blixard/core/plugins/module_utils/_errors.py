@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
 _CREATABLE_FIELDS = re.compile(
-    r"name|pool|(from_)?snapshot|clone_of"
+    r"name|image|pool|(from_)?snapshot|clone_of"
     r"|spec\.(name|image|cdrom|drivers|pool|devices|security_groups|disks\[[0-9]+\]\.volume|nics\[[0-9]+\]\.network)"
 )
 """Fields that name resources a task can create, such as VMs, images, volumes, networks and device classes."""

@@ -21,6 +21,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._home_node import migrate_home
 from ansible_collections.blixard.core.plugins.module_utils._image_catalog import NOT_PULLED, pull
 from ansible_collections.blixard.core.plugins.module_utils._planned_vm import planned_vm, requested_changes
+from ansible_collections.blixard.core.plugins.module_utils._rebuild import rebuild
 from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
     mbit_per_second,
@@ -77,6 +78,15 @@ def ensure(client, params, check_mode):
     :raises ApiError: with the result so far in `partial` once a change was applied.
     """
     params = dict(params, state=STATE_ALIASES.get(params["state"], params["state"]))
+    try:
+        return _ensure_settings(client, params, check_mode)
+    except ApiError as error:
+        if error.reason != "rebuild_required" or params.get("on_image_change") != "rebuild":
+            raise
+    return rebuild(client, params, check_mode, lambda options: _ensure_settings(client, options, check_mode))
+
+
+def _ensure_settings(client, params, check_mode):
     name, state = params["name"], params["state"]
     conditions = _conditions(params)
     params, warnings = complete_suboptions(params, lambda vm_name: find(client, vm_name))

@@ -245,6 +245,18 @@ options:
           interval (RPO).
         type: str
         aliases: [every_seconds]
+  on_image_change:
+    description:
+      - What to do if the VM exists with another image than O(image).
+      - V(rebuild) applies the other options, shuts the guest down, gives the VM a new root disk, and starts a
+        VM that was running. The VM keeps its identity, addresses, volumes and backups. The former root disk
+        becomes an old disk, to which M(blixard.core.blixard_vm_recover) can return the VM.
+      - Only an image with a version causes a rebuild. A VM with snapshots, with deletion protection, or with its
+        root disk in a shared pool is refused.
+    type: str
+    choices: [fail, rebuild]
+    default: fail
+    version_added: "0.18.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -635,6 +647,12 @@ reboot_required:
   description: Whether some changes take effect only at the next start of the VM.
   returned: success
   type: bool
+old_disk:
+  description: ID of the old disk that keeps the former root disk. Empty in check mode.
+  returned: after a rebuild
+  type: str
+  sample: 5f3a9c01
+  version_added: "0.18.0"
 console_line:
   description: The console line that contained O(wait_for_console), without control characters.
   returned: success

@@ -16,7 +16,7 @@ from blixard.model.replicated.live_copy import CancelLiveCopy
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import SnapshotState, VmState
-from blixard.model.vm_recovery import RecoverVm, ReturnToOldDisk
+from blixard.model.vm_recovery import RebuildVm, RecoverVm, ReturnToOldDisk
 from blixard.state.cluster import ClusterState
 from tests.system.sim.cluster.checks.versions import BLANK, IMAGE, Versions
 
@@ -112,6 +112,10 @@ class AcceptedLosses:
             case RecoverVm() if not before.vms[body.uuid].location.is_shared:
                 vm = before.vms[body.uuid]
                 self._fail_over(before, vm, body.node, is_automatic=bool(body.expired_renewal))
+            case RebuildVm():
+                self._versions.allow(body.uuid, {IMAGE})
+            case ReturnToOldDisk() if before.old_disks[body.old_disk].is_root_only:
+                self._versions.allow(body.uuid, self._saved[body.old_disk][""])
             case ReturnToOldDisk():
                 self._replace(after, body.uuid, self._saved[body.old_disk])
             case c.ResolveOperation():

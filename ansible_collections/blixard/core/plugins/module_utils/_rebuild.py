@@ -1,0 +1,77 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Carries out a task of blixard_vm whose image differs from the VM's, with on_image_change=rebuild."""
+
+from __future__ import annotations
+
+import re
+from typing import Callable
+
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._image_catalog import NOT_PULLED, pull
+
+_REBUILD = "VmService/RebuildVm"
+_OFF = ("stopped", "stopping", "failed")
+
+
+def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dict], dict]) -> dict:
+    """Rebuild the VM and return the task's result.
+
+    :param apply: makes the VM match some options, apart from a change of the image.
+    """
+    image = params["image"]
+    if params["state"] == "paused":
+        raise ApiError("invalid_argument", "a rebuild cannot be combined with state=paused", field="state")
+    # The other options come first, so that the new guest boots with the task's user data and disk size.
+    step = dict(params, image=None, state="present", wait=True, wait_for=None, wait_for_console=None)
+    result = apply(step)
+    vm = result["vm"]
+    request = {"name": vm["spec"]["name"], "image": image}
+    was_on = vm["status"]["state"] not in _OFF and vm["power"] != "stopped"
+    state = "started" if was_on and params["state"] == "present" else params["state"]
+    try:
+        warnings = _check(client, request, result, check_mode)
+        result.update(changed=True, warnings=[*result.get("warnings", ()), *warnings], old_disk="")
+        if not check_mode:
+            if vm["status"]["state"] != "failed":
+                apply(dict(step, state="stopped"))
+            result["old_disk"] = _commit(client, request, was_on)
+            last = apply(dict(params, state=state))
+            result.update({key: last[key] for key in ("vm", "node", "console_line", "waited")})
+    except ApiError as error:
+        error.partial = result
+        raise
+    result["diff"]["after"] = re.sub(r"(?m)^image: .*$", lambda line: f"image: {image}", result["diff"]["after"])
+    verb = "would be" if check_mode else "was" if params["wait"] else "is being"
+    message = f"{request['name']} {verb} rebuilt from {image}"
+    if result["old_disk"]:
+        message += f"; the former root disk is old disk {result['old_disk']}"
+    return dict(result, actions=[*result["actions"], "rebuild"], reboot_required=False, msg=message)
+
+
+def _check(client: Client, request: dict, result: dict, check_mode: bool) -> list[str]:
+    """Raise any refusal while the guest still runs, and return the warnings."""
+    dry_run = dict(request, dry_run=True)
+    try:
+        return client.call(_REBUILD, dry_run)["warnings"]
+    except ApiError as error:
+        if check_mode:
+            grows_first = error.field == "spec.disk_mib" and "update disk_mib" in result["actions"]
+            return [] if grows_first else error.check_mode_result(request["name"])["warnings"]
+        if error.reason != NOT_PULLED:
+            raise
+    pull(client, request["image"])
+    return client.call(_REBUILD, dry_run)["warnings"]
+
+
+def _commit(client: Client, request: dict, was_on: bool) -> str:
+    """Return the ID of the former root disk. After a refusal, the guest runs again from that disk."""
+    try:
+        return client.call(_REBUILD, request)["old_disk"]
+    except ApiError:
+        if was_on:
+            client.call("VmService/StartVm", {"name": request["name"]})
+        raise

@@ -1,0 +1,73 @@
+"""What a rebuild and the return to a former root disk have in common.
+
+A *former root disk* is an old disk without volumes, which stay with the VM. See
+docs/development/decisions/173-rebuild.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm_recovery import BaseImage, OldDiskRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm.disk_damage import known_damage
+
+
+def with_new_root(
+    state: ClusterState, old: VmRecord, image: BaseImage, sha256: str
+) -> ClusterState:
+    """Give a VM another base image. `old` is its record before the run permit's epoch increased.
+
+    The VM's old disks remember the former image, and its replicas become invalid.
+    """
+    table, former = state.old_disks, BaseImage(old.image, old.image_format)
+    for disk in state.old_disks.values():
+        origin = disk.origin if disk.vm == old.uuid else UNSET
+        if origin and not origin.image and origin.image_sha256 == old.image_sha256:
+            table = table.insert(disk.id, replace(disk, origin=replace(origin, image=former)))
+    vm = state.vms[old.uuid]
+    vm = replace(
+        vm,
+        spec=replace(vm.spec, image=image.key),
+        image=image.key,
+        image_sha256=sha256,
+        image_format=image.format,
+        standbys=UNSET,
+        root_epoch=vm.permit_epoch,
+    )
+    return vm_table.put(replace(state, old_disks=table), vm)
+
+
+def with_root_only(before: ClusterState, after: ClusterState) -> ClusterState:
+    """Mark the old disks that `after` has gained as former root disks."""
+    table = after.old_disks
+    for disk in after.old_disks.values():
+        if disk.id not in before.old_disks and disk.origin:
+            pools = {name: pool for name, pool in disk.origin.pools.items() if not name}
+            origin = replace(disk.origin, pools=pools, is_root_only=True)
+            table = table.insert(disk.id, replace(disk, origin=origin))
+    return replace(after, old_disks=table)
+
+
+def kept_images(state: ClusterState) -> Iterator[tuple[OldDiskRecord, str, str]]:
+    """Yield each old disk that keeps a former image of its VM, with the image's key and SHA-256."""
+    for disk in state.old_disks.values():
+        if disk.origin and disk.origin.image and disk.origin.image.key and disk.vm in state.vms:
+            yield disk, disk.origin.image.key, disk.origin.image_sha256
+
+
+def volumes_blocker(vm: VmRecord, old_disk: OldDiskRecord) -> str:
+    """Return why a former root disk and the VM's volumes do not make a whole VM, or ''."""
+    if not (old_disk.is_root_only and vm.spec.disks):
+        return ""
+    fact = f"old disk {old_disk.id} has only the root disk"
+    if old_disk.node != vm.node:
+        return f"{fact}, so VM {vm.name} and its volumes must be on node {old_disk.node}"
+    if damaged := [damage.volume for damage in known_damage(vm) if damage.volume]:
+        return f"{fact}, and volume {damaged[0]} is lost or damaged"
+    return ""
