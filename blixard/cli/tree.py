@@ -390,11 +390,12 @@ ROOT = Group(
     """Manage the VMs, images and nodes of a Blixard cluster.
 
     By default, blixard connects to the daemon on this host. Run 'blixard COMMAND -h' for the
-    options and examples of a command.
+    options and examples of a command. SSH reaches a VM on the network nat from the VM's host, and
+    a VM on a bridge from your LAN.
 
     Examples:
         blixard image catalog
-        blixard vm create web1 --image debian:13 --ssh-key ~/.ssh/id_ed25519.pub
+        blixard vm create web1 --image debian:13 --nic network=nat --ssh-key ~/.ssh/id_ed25519.pub
         blixard vm migrate web1 --to node2
     """,
     {

@@ -160,5 +160,6 @@ def test_vms_of_the_lost_serving_node_are_failed_over_from_another_node(
     wait_until(lambda: [disk.node for disk in cluster.client.old_disks()] == [left])
     expect(row(lost, "Old disks", "replicated")).to_have_count(1)
     press(lost, "Delete the old disk of replicated")
+    change(lost, "old-disk.delete").locator("[name=confirmation]").fill("replicated")
     confirm(change(lost, "old-disk.delete"))
     expect(lost.get_by_role("table", name="Old disks")).to_have_count(0)

@@ -93,10 +93,13 @@ async def create(
     The scheduler chooses a node, which fetches the image if necessary. An image that the cluster
     lacks is first pulled from the image catalogue. Use --no-start to leave the VM stopped.
 
+    SSH cannot reach a VM on the default network, user. A VM on nat is reachable from its host, and
+    a VM on a bridge from your LAN.
+
     Examples:
-        blixard vm create web1 --image debian:12 --ssh-key ~/.ssh/id_ed25519.pub
-        blixard vm create db1 --image debian:12 --vcpus 4 --memory 8GiB --copies 1
-        blixard vm create web2 --image debian:12 --nic network=nat,forward=2222:22
+        blixard vm create web1 --image debian:13 --nic network=nat --ssh-key ~/.ssh/id_ed25519.pub
+        blixard vm create db1 --image debian:13 --vcpus 4 --memory 8GiB --copies 1
+        blixard vm create web2 --image debian:13 --nic network=nat,forward=2222:22
         blixard vm create desk1 --cdrom debian-netinst:13 --disk 32GiB
     """
     session.vm, session.image = name, image or ""
@@ -116,6 +119,11 @@ async def create(
         raise typer.BadParameter(
             "missing: give an image, or --disk with --cdrom or with '--boot-order disk,network'",
             param_hint="--image",
+        )
+    if ssh_key and not nic:
+        session.print_note(
+            f"blixard: warning: SSH cannot reach {name} on the default network, user: use "
+            "--nic network=nat, or a bridge from 'blixard network list'"
         )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED

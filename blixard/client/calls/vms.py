@@ -19,11 +19,21 @@ class VmCalls(Calls):
     """AsyncClient's methods for the VM life cycle."""
 
     async def build_user_data(
-        self, name: str, *, user: str = "", password: str = "", ssh_keys: str = ""
+        self,
+        name: str,
+        *,
+        user: str = "",
+        password: str = "",
+        ssh_keys: str = "",
+        packages: Sequence[str] = (),
     ) -> str:
         """Return user-data that sets up a VM's default user. `ssh_keys` has one key per line."""
         request = r.BuildUserDataRequest(
-            salt_source=name, user=user, password=password, ssh_keys=ssh_keys
+            salt_source=name,
+            user=user,
+            password=password,
+            ssh_keys=ssh_keys,
+            packages=tuple(packages),
         )
         return (await self._unary(request, r.BuildUserDataReply)).user_data
 

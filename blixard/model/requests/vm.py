@@ -209,6 +209,7 @@ class BuildUserDataRequest(Value, frozen=True):
     user: str = ""
     password: str = ""
     ssh_keys: str = ""
+    packages: tuple[str, ...] = ()
 
 
 class BuildUserDataReply(Value, frozen=True):

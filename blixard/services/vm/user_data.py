@@ -35,4 +35,8 @@ def _build(request: r.BuildUserDataRequest) -> str:
         raise invalid("ssh_keys", str(error)) from None
     except passwords.PasswordError as error:
         raise invalid("password", str(error)) from None
-    return first_boot.user_data("", keys, hashed, (), user)
+    try:
+        packages = first_boot.package_names(request.packages)
+    except first_boot.FirstBootError as error:
+        raise invalid("packages", str(error)) from None
+    return first_boot.user_data("", keys, hashed, packages, user)

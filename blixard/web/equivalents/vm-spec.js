@@ -96,17 +96,17 @@ const COMPOUND_FIELDS = {
   },
 };
 
-/** @typedef {{user: string, ssh_keys: string[], hasPassword: boolean}} Account */
+/** @typedef {{user: string, ssh_keys: string[], packages: string[], hasPassword: boolean}} Account */
 
 /**
  * The password is never displayed: the task reads a variable, and the command prompts.
  * @param {Account} account
  * @returns {Part}
  */
-function mapAccount({ user, ssh_keys, hasPassword }) {
+function mapAccount({ user, ssh_keys, packages, hasPassword }) {
   return {
-    options: { ...nonEmpty({ user, ssh_keys }), password: hasPassword ? new Expression("vm_password") : undefined },
-    flags: { user: user || undefined, "ssh-key": ssh_keys, password: hasPassword && "-" },
+    options: { ...nonEmpty({ user, ssh_keys, packages }), password: hasPassword ? new Expression("vm_password") : undefined },
+    flags: { user: user || undefined, "ssh-key": ssh_keys, packages, password: hasPassword && "-" },
   };
 }
 

@@ -81,6 +81,16 @@ async def test_keys_a_password_and_packages_become_user_data(
     }
 
 
+async def test_a_key_for_an_unreachable_vm_causes_a_warning(run: Run, cluster: ApiNode) -> None:
+    create = (*CREATE, "--dry-run", "--ssh-key", public_key(1))
+    assert "SSH cannot reach web1" in (await run(*create)).err
+    assert "SSH" not in (await run(*create, "--nic", "network=nat")).err
+
+
+async def test_a_group_of_the_next_level_is_suggested(run: Run) -> None:
+    assert "Did you mean 'blixard vm backup'?" in (await run("backup", "list")).err
+
+
 async def test_user_data_is_merged_with_first_boot_options(
     run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

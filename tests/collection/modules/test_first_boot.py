@@ -58,10 +58,11 @@ def test_errors_and_warnings_name_the_option(task: Task) -> None:
     failed = task("vm", fails=True, name="a", ssh_keys=[ANNA, ANNA[:40]], **SMALL)
     assert failed["msg"].startswith("ssh_keys[1]: line 1: the key is truncated")
     own = f"{USER_DATA}users: [ben]\n"
-    (warning,) = task("vm", check=True, name="a", ssh_keys=[ANNA], user_data=own, **SMALL)[
-        "warnings"
-    ]
+    warning, unreachable = task(
+        "vm", check=True, name="a", ssh_keys=[ANNA], user_data=own, **SMALL
+    )["warnings"]
     assert warning.startswith("user_data, line 3: ")
+    assert unreachable.startswith("SSH cannot reach a on the default network")
 
 
 def test_playbook_sends_the_same_user_data_as_the_cli_and_hides_the_password(

@@ -25,12 +25,21 @@ from tests.collection.conftest import ROOT, Play
 from tests.collection.modules.conftest import Task, result_of
 from tests.collection.test_rolling_migration_live import Cluster
 from tests.support.clusters.redfish import PASSWORD, HostPower, RedfishEmulator, system_uuid
+from tests.support.ssh.public_keys import public_key
 
 PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
 FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
 DISK = b"\1" * 2**20
 SHA256 = hashlib.sha256(DISK).hexdigest()
-IMAGES = ("tiny-debian", "desktop", "drivers", "debian", "empty", "virtio-win", "windows-11:24h2")
+IMAGES = (
+    "tiny-debian",
+    "desktop",
+    "drivers",
+    "debian",
+    "golden:2",
+    "virtio-win",
+    "windows-11:24h2",
+)
 MODULES_THAT_CREATE_VMS = {"blixard_vm", "blixard_vms"}
 
 
@@ -89,6 +98,7 @@ def emulate_bmc(task: dict[str, Any]) -> Iterator[None]:
 def create_prerequisites(task: Task, module: str, directory: Path) -> None:
     """Create the files, images and VMs that the examples assume."""
     (directory / "images").mkdir()
+    (directory / "id_ed25519.pub").write_text(public_key(1))
     for name in ("images/tiny-debian.qcow2", "debian-13.1.qcow2"):
         (directory / name).write_bytes(DISK)
     (directory / "SHA256SUMS").write_text(f"{SHA256}  appliance-7.2.ova\n")
@@ -123,7 +133,7 @@ async def test_the_examples_run(
     text = re.sub(r"https?://[^/\s]+", vendor, text)
     text = text.replace("mail.example.com", f"127.0.0.1\n    smtp_port: {vendor.split(':')[2]}")
     text = text.replace("/var/lib/blixard/import", str(tmp_path))
-    text = re.sub(r"wait_for_console: .*", "wait_for: [agent]", text)  # fake guests run no scripts
+    text = text.replace("~/.ssh", str(tmp_path))
     tasks = yaml.safe_load(text)
     variables = dict.fromkeys(("vendor_password", "vault_smtp_password", "vault_pager_token"), "x")
     secrets = "-e" + json.dumps(variables | {"vault_bmc_password": PASSWORD})

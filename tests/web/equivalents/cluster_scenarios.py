@@ -290,7 +290,10 @@ def failures(cluster: WebCluster, _directory: Path) -> Rounds:
     client.uncordon_node("n1")
     wait_until(lambda: {disk.state.value for disk in client.old_disks()} == {"kept"})
     button = "Delete the old disk of lost2"
-    yield [Case("old-disk.delete", "/hosts", [button], {}, {"old_disk/lost2": None}, has_ids=True)]
+    typed = {"confirmation": "lost2"}
+    yield [
+        Case("old-disk.delete", "/hosts", [button], typed, {"old_disk/lost2": None}, has_ids=True)
+    ]
     button = "Return lost3 to its old disk"
     returned = {"vm/lost3": {"node": "n3"}, "old_disk/lost3": {"node": "n2", "state": "kept"}}
     yield [Case("old-disk.return", "/hosts", [button], {}, returned, has_ids=True)]

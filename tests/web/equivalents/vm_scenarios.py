@@ -71,6 +71,7 @@ def create_case(name: str) -> Case:
         "user": "anna",
         "spec.dns_servers": "192.0.2.53, 2001:db8::53",
         "ssh_keys": SSH_KEY,
+        "packages": "qemu-guest-agent, curl",
         "spec.placement.apart": name,
         "spec.graphics": "vnc",
         "spec.on_crash": "restart",

@@ -83,7 +83,7 @@ export function DeleteOldDiskDialog({ disk, onClose }) {
     ${disk.paths.map((path) => html`<p class="mono small">${path}</p>`)}`;
   return html`<${ChangeDialog} kind="old-disk.delete" title=${`Delete the old disk of ${disk.name}`} confirm="Delete"
     danger method="NodeService/DeleteOldDisk" request=${{ id: disk.id, data_lost: dataLost }} summary=${summary}
-    success=${`Deleted the old disk of ${disk.name}`} onClose=${onClose}>
+    typeToConfirm=${disk.name} success=${`Deleted the old disk of ${disk.name}`} onClose=${onClose}>
     <${Checkbox} label="Delete even the VM's best reachable copy" name="data_lost" value=${dataLost} onChange=${setDataLost}
       hint="Needed only while the VM's own disks are lost, damaged or unreachable." />
   <//>`;

@@ -147,6 +147,9 @@ function remedyFor(command) {
  */
 export function remediesOf(text) {
   const commands = text.split(COMMAND).filter((part, position) => position % 2 && part.startsWith("blixard "));
+  // Quoted commands are consecutive steps, so an old disk's remedy words this alternative differently.
+  const oldDiskId = /instead, recover the VM with --old-disk (\w+)/.exec(text)?.[1];
+  if (oldDiskId) commands.unshift(`blixard vm recover vm --old-disk ${oldDiskId}`);
   const remedies = [];
   for (const command of new Set(commands.map((quoted) => quoted.slice("blixard ".length)))) {
     const remedy = remedyFor(command);

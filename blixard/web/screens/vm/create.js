@@ -102,7 +102,7 @@ function CreateForm({ images, image, installs }) {
   const [start, setStart] = useState(true);
   const hosts = useHostOptions("The best host");
   const { name = "" } = draft;
-  const firstBoot = useFirstBoot(name);
+  const firstBoot = useFirstBoot(name, draft.nics);
   const taken = useNameTaken(name);
   const change = useChange({
     kind: "vm.create",

@@ -5,7 +5,7 @@ import { TYPING_PAUSE_MS } from "../../components/change/use-change.js";
 import { Card, errorText, FieldErrors, Notice, Segmented, TextArea, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { ParsedField } from "./form-fields.js";
-import { parseSshKeys } from "./form-request.js";
+import { parseList, parseSshKeys } from "./form-request.js";
 
 const MODES = [
   { value: "account", label: "User account" },
@@ -31,16 +31,18 @@ function useGeneratedUserData(request) {
  * Returns the section, the user-data, and the account for the equivalents. The user-data is undefined while it is
  * being generated, and if the input is invalid.
  * @param {string} name The VM's name.
+ * @param {Schema<"NicSpec">[]} [nics]
  */
-export function useFirstBoot(name) {
+export function useFirstBoot(name, nics) {
   const [mode, setMode] = useState("account");
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
   const [keys, setKeys] = useState(/** @type {string[]} */ ([]));
+  const [packages, setPackages] = useState(/** @type {string[]} */ ([]));
   const [text, setText] = useState("");
   const values = { user, password, ssh_keys: keys.join("\n") };
-  const hasAccount = mode === "account" && Object.values(values).some(Boolean);
-  const { userData, error } = useGeneratedUserData(name && hasAccount ? { salt_source: name, ...values } : null);
+  const hasAccount = mode === "account" && (Object.values(values).some(Boolean) || packages.length > 0);
+  const { userData, error } = useGeneratedUserData(name && hasAccount ? { salt_source: name, ...values, packages } : null);
   const accountFields = html`
     <${FieldErrors.Provider} value=${error}>
       <div class="form-row">
@@ -66,6 +68,20 @@ export function useFirstBoot(name) {
         parse=${parseSshKeys}
         invalid="Paste the content of a .pub file. Each line begins with a key type, such as ssh-ed25519."
         onChange=${setKeys}
+      />
+      ${
+        keys.length > 0 &&
+        !nics?.some(({ network }) => network !== "user") &&
+        html`<${Notice} tone="warn" title="SSH cannot reach this VM">The network “user” is outbound only. Choose “nat” or a bridge.<//>`
+      }
+      <${ParsedField}
+        label="Packages"
+        name="packages"
+        placeholder="qemu-guest-agent"
+        hint="Separate the names with commas. The guest agent reports addresses and quiesces backups."
+        initial=${packages.join(", ")}
+        parse=${parseList}
+        onChange=${setPackages}
       />
     <//>
   `;
@@ -95,6 +111,6 @@ export function useFirstBoot(name) {
     section,
     problem: error && html`<${Notice} tone="danger" title="This change would fail">${errorText(error)}<//>`,
     userData: mode === "account" ? userData : text,
-    account: hasAccount ? { user, ssh_keys: keys, hasPassword: Boolean(password) } : undefined,
+    account: hasAccount ? { user, ssh_keys: keys, packages, hasPassword: Boolean(password) } : undefined,
   };
 }

@@ -5,3 +5,4 @@ minor_changes:
   - blixard_vm, blixard_vms - ``on_image_change=rebuild`` moves a VM to another image.
 bugfixes:
   - blixard inventory plugin - ``ansible_host`` is never the unreachable address on the network ``user``.
+  - blixard_vm - the first example creates a VM that SSH can reach, and the Windows example needs no image.

@@ -110,6 +110,8 @@ def _ensure_settings(client, params, check_mode):
             **_planned_result(request, _PLACEHOLDER_REPLY),
             "diff": changes,
         }
+    if "create" in reply["actions"] and params["ssh_keys"] and params["nics"] is None:
+        warnings.append("SSH cannot reach {0} on the default network, user: choose nat or a bridge in nics".format(name))
     result = _result(name, dict(reply, warnings=[*reply.get("warnings", ()), *warnings]))
     if params["new_name"] and not check_mode:
         params = dict(params, name=params["new_name"])

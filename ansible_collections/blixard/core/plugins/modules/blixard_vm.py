@@ -389,47 +389,46 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Create and start a VM
+- name: Create a VM that SSH can reach from its host, and wait until the first boot has finished
   blixard.core.blixard_vm:
     name: web1
     state: started
-    image: tiny-debian:1
-    vcpus: 1
-    memory: 128MiB
+    image: debian:13
+    nics: [{network: nat}]  # the default network, user, accepts no connections
+    ssh_keys: [~/.ssh/id_ed25519.pub]
     labels:
       tier: web
-    user_data: |
-      #!/bin/sh
-      echo READY
+    wait_for: [cloud_init, address]
+  register: web1
 
-- name: Create a VM with user data given as a mapping
+- name: Show how to log in
+  ansible.builtin.debug:
+    msg: ssh debian@{{ web1.vm.status.addresses | first }}
+
+- name: Create a VM with a static address on a bridge to the LAN, and with user data
   blixard.core.blixard_vm:
     name: web2
     state: started
-    image: tiny-debian:1
+    image: debian:13
+    nics:
+      - network: lan
+        address: 192.0.2.21/24
+        gateway: 192.0.2.1
+    dns_servers: [192.0.2.53]
+    ssh_keys: [~/.ssh/id_ed25519.pub]
+    packages: [nginx]
     user_data:
-      users:
-        - name: ops
-          groups: [sudo]
-      packages: [nginx]
+      timezone: Europe/Berlin
 
-- name: Wait until the first boot has finished
+- name: Give the VM a new root disk from another image
   blixard.core.blixard_vm:
-    name: web1
-    state: started
-    wait_for_console: READY
-
-- name: Wait for an IP address
-  blixard.core.blixard_vm:
-    name: web1
-    state: started
-    wait_for: [address]
-  register: web1
+    name: web2
+    image: golden:2
+    on_image_change: rebuild
 
 - name: Install Windows 11 on an empty disk, with a second disc that has drivers
   blixard.core.blixard_vm:
     name: win1
-    image: empty
     disk: 64GiB
     os: windows-11
     cdrom: windows-11:24h2
@@ -457,7 +456,7 @@ EXAMPLES = r"""
 - name: Increase the memory of web1 at its next start
   blixard.core.blixard_vm:
     name: web1
-    memory: 256MiB
+    memory: 2GiB
   register: web1
 
 - name: Restart the VM if required
@@ -469,7 +468,7 @@ EXAMPLES = r"""
 - name: Grow the root disk while the VM runs
   blixard.core.blixard_vm:
     name: web1
-    disk: 1GiB
+    disk: 20GiB
 
 - name: Connect the running VM to the NAT network and to a bridge
   blixard.core.blixard_vm:

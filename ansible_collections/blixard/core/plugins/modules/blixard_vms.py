@@ -92,8 +92,9 @@ EXAMPLES = r"""
     purge: true
     defaults:
       state: started
-      image: tiny-debian:1
-      memory: 128MiB
+      image: debian:13
+      nics: [{network: nat}]
+      ssh_keys: [~/.ssh/id_ed25519.pub]
     vms:
       - name: web1
       - name: web2
