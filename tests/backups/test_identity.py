@@ -8,6 +8,7 @@ from blixard.model.errors import Code
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from tests.backups.test_restore import stop
+from tests.services.vm.test_static_addresses import static
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import (
     back_up,
@@ -143,3 +144,14 @@ async def test_policy_for_one_vm_does_not_allow_overwriting_another(node: InProc
     denied = await expect_error(restore(node, new_name="other", replace=True, role=Role.VIEWER))
     assert denied.code is Code.PERMISSION_DENIED
     await restore(node, replace=True, role=Role.VIEWER)
+
+
+async def test_a_restore_neither_reverts_nor_copies_a_static_address(node: InProcessNode) -> None:
+    await node.apply(nics=static("192.0.2.12/24"), dns_servers=("192.0.2.35",))
+    await back_up(node)
+    await node.apply(nics=static("192.0.2.21/24"), dns_servers=("192.0.2.53",))
+    await stop(node)
+    corrected = node.vm("web1").spec
+    await restore(node, replace=True)
+    await restore(node, new_name="copy")
+    assert node.vm("web1").spec == corrected and not node.vm("copy").spec.static_ips

@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from blixard.model.schedule import BackupScheduleSpec
-from tests.services.problems.test_rules import CASES, after
+from tests.services.problems.test_rules import CASES, after, old_disk
 from tests.support.remedies import advised_commands
 from tests.support.web.accessibility import assert_accessible
 from tests.support.web.cluster import WebCluster
@@ -37,6 +37,12 @@ def test_each_advised_change_has_a_button(ui: Ui) -> None:
     excused = re.compile("|".join(WITHOUT_BUTTON))
     assert [text for text in commands if not labels[text] and not excused.match(text)] == []
     assert labels["vm restart web"] == ["Restart", "Start"]
+
+
+def test_a_split_brain_offers_the_return_and_the_deletion(ui: Ui) -> None:
+    disk = old_disk(split_brain_at_ms=2, paths=("/data/vms/old-1a/root.qcow2",))
+    texts = [problem.remedy for problem in after(disk).problems() if problem.kind == "split_brain"]
+    assert ui.open().evaluate(LABELS, texts) == [["Return to old disk", "Delete old disk"]]
 
 
 def test_a_command_that_is_not_fully_understood_has_no_button(ui: Ui) -> None:

@@ -14,6 +14,7 @@ from blixard.model.vm_fields import FIELDS
 _EMPTY_REQUEST_SUFFIXES = (
     b',"extra_limits":null}',
     b',"backups_from":""}',
+    b',"packages":[]}',
     b',"selector":{}}',
     b',"add_labels":{},"remove_labels":[]}',
     b',"add":null,"remove":null}',

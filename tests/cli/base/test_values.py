@@ -82,7 +82,7 @@ async def test_keys_a_password_and_packages_become_user_data(
 
 
 async def test_a_key_for_an_unreachable_vm_causes_a_warning(run: Run, cluster: ApiNode) -> None:
-    create = (*CREATE, "--dry-run", "--ssh-key", public_key(1))
+    create = (*CREATE, "--ssh-key", public_key(1))
     assert "SSH cannot reach web1" in (await run(*create)).err
     assert "SSH" not in (await run(*create, "--nic", "network=nat")).err
 

@@ -58,7 +58,7 @@ HARMLESS = {
     "remove_ingress.description remove_egress.description",
     "TOKEN": "name session role delegated dest",
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
-    "nics.static_addresses nics.gateways on_image_change "
+    "nics.static_addresses nics.gateways "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
     "boot_order cpu_model hardware_revision devices video "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
@@ -87,7 +87,7 @@ SAFE_DEFAULTS = (
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
-    "accept findings scope plan_removal "
+    "accept findings scope plan_removal on_image_change "
     "end_wait release with_backups with_offsite"
 )
 """The names of the options whose default neither grants access nor destroys data."""
@@ -152,7 +152,12 @@ def test_every_optional_option_is_classified(module: str) -> None:
     if module == "VMS":  # these suboptions are the options of VM
         for path in paths:
             if (option := path.partition(".")[2]) and path not in WIDENING_OPTIONS[module]:
-                assert option in HARMLESS["VM"].split() or option in {"state", "force", "data_lost"}
+                assert option in HARMLESS["VM"].split() or option in {
+                    "state",
+                    "force",
+                    "data_lost",
+                    "on_image_change",
+                }
         paths = {path for path in paths if "." not in path}
     assert paths - set(WIDENING_OPTIONS.get(module, ())) == set(HARMLESS.get(module, "").split()), (
         "add a new option to WIDENING_OPTIONS or to HARMLESS"

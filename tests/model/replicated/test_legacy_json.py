@@ -30,6 +30,7 @@ NEWER_FIELDS_BY_REQUEST = {
     g.SetTenantQuotaRequest: {"backup_limits", "extra_limits", "expect_revision"},
     g.SetPolicyRequest: {"expect_revision"},
     r.InitVmBackupStoreRequest: {"take_over"},
+    r.BuildUserDataRequest: {"packages"},
     r.GetVolumeRequest: {"wait_for_move"},
     r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels", "pool", "detach"},
     r.BackupVmRequest: {"detach"},

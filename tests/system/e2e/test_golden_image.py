@@ -1,6 +1,6 @@
 """The manual's static address, golden image and rebuild, on Debian with cloud-init.
 
-One test has all steps, because each of its five boots costs minutes under emulation.
+One test has all steps, because each of its four boots costs minutes under emulation.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ import pytest
 import yaml
 
 from blixard.client import Client
+from blixard.model.vm import WaitCondition
 from tests.support.programs.daemon import ROOT
 from tests.system.e2e.conftest import ansible_environment
 from tests.system.e2e.test_cloud_guest import SECONDS, User, new_key
 from tests.system.e2e.test_nat import namespaced_daemon
 from tests.system.e2e.test_readme_playbook import IMAGE, START_SERVERS
 
-pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(6 * SECONDS)]
 
 MODULE = "blixard.core.blixard_vm"
 ADDRESS, TYPO = "192.0.2.21", "192.0.2.12"
@@ -45,7 +46,7 @@ class Site:
         user.run("image", "import", IMAGE, "--name", "debian", "--version", "13")
 
     def play(self, plays: list[dict[str, Any]], *, fails: bool = False) -> str:
-        patience = {"module_defaults": {MODULE: {"wait_timeout": SECONDS, "stop_timeout": 600}}}
+        patience = {"module_defaults": {MODULE: {"wait_timeout": 3 * SECONDS, "stop_timeout": 600}}}
         (self._home / "play.yml").write_text(yaml.safe_dump([play | patience for play in plays]))
         variables = {"BLIXARD_ENDPOINT": self._node.endpoint, "HOME": str(self._home)}
         done = subprocess.run(
@@ -78,24 +79,15 @@ def test_a_server_keeps_its_address_and_data_through_a_rebuild(tmp_path: Path) -
     server |= {"disks": [{"volume": "data", "size": 32}], "user_data": {"runcmd": ["false"]}}
     build, (rollout,) = examples("golden-images.md")
     with namespaced_daemon() as node, Client(endpoint=node.endpoint) as client:
-        site = Site(user := User(node, client), tmp_path)
+        site = Site(User(node, client), tmp_path)
 
         # This guest has no agent, so cloud-init's error comes from the console.
         mistyped = [{"network": "lan", "address": f"{TYPO}/24", "gateway": "192.0.2.1"}]
         output = site.task(server | {"nics": mistyped}, fails=True)
         assert re.search("cloud-init failed in VM app1: .*scripts.user", output)
         assert client.vm("app1").status.addresses[0] == TYPO
-        identity = site.ssh(IDENTITY, TYPO)
-
-        site.task(server | {"state": "restarted"})
-        assert client.vm("app1").status.addresses[:2] == (ADDRESS, "2001:db8::21")
-        network = site.ssh(
-            f"mkfs.ext4 -q {VOLUME}; mount {VOLUME} /mnt; echo first >/mnt/data; umount /mnt\n"
-            f"ip address; ip route; ip -6 route; resolvectl dns; {IDENTITY}"
-        )
-        assert identity in network and TYPO not in network
-        for part in ("2001:db8::21/64", "default via 192.0.2.1", "via fe80::1", "192.0.2.53"):
-            assert part in network
+        write = f"mkfs.ext4 -q {VOLUME}; mount {VOLUME} /mnt; echo first >/mnt/data; umount /mnt"
+        identity = site.ssh(f"{write}; {IDENTITY}", TYPO)
 
         site.play(build)
         # With another final message, only the golden image's agent can end the wait.
@@ -108,6 +100,15 @@ def test_a_server_keeps_its_address_and_data_through_a_rebuild(tmp_path: Path) -
 
         (former,) = client.old_disks("app1")
         site.task(server | {"image": "golden:2", "state": "stopped", "wait_for": []})
-        user.run("vm", "recover", "app1", "--old-disk", former.id)
+        client.recover_vm("app1", old_disk=former.id)
+        client.wait_vm("app1", [WaitCondition.STOPPED], timeout_seconds=SECONDS)
         site.task(server)
-        assert site.ssh(f"mount {VOLUME} /mnt; cat /mnt/data; {IDENTITY}") == f"second\n{identity}"
+        # This root disk last booted with the typo. The correction must not renew its host key.
+        assert client.vm("app1").status.addresses[:2] == (ADDRESS, "2001:db8::21")
+        returned = site.ssh(
+            f"mount {VOLUME} /mnt; cat /mnt/data; {IDENTITY}\n"
+            "ip address; ip route; ip -6 route; resolvectl dns"
+        )
+        assert returned.startswith(f"second\n{identity}") and TYPO not in returned
+        for part in ("2001:db8::21/64", "default via 192.0.2.1", "via fe80::1", "192.0.2.53"):
+            assert part in returned

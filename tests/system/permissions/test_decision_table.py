@@ -161,6 +161,7 @@ FIELD_VALUES: dict[str, Any] = {
 """Values that make a request valid, by field name."""
 REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "ResyncStateRequest": {"source": "n2"},
+    "RebuildVmRequest": {"image": "common:1"},
     "LocateMemberRequest": {"address": "127.0.0.1:1"},
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},

@@ -153,6 +153,8 @@ PROMISES = {
     "A policy that names the creator": OUTLIVES,
     "`'*'` is the quota": DEFAULT_QUOTA,
     "are exempt from it": DEFAULT_QUOTA,
+    "The former root disks": "services/vm/test_rebuild.py"
+    "::test_former_root_disks_count_against_the_quota",
     "Stopped VMs count too": EXACTLY,
     "A running guest counts": "services/access/test_quotas.py"
     "::test_running_guest_counts_with_its_actual_size",

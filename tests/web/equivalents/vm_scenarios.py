@@ -8,6 +8,7 @@ from typing import Any
 
 from playwright.sync_api import Page
 
+from blixard.model.network import NetworkSpec
 from blixard.model.placement import PlacementSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
@@ -86,11 +87,28 @@ def create_case(name: str) -> Case:
     return Case("vm.create", "/create-vm", steps, fields, {f"vm/{name}": vm})
 
 
-@scenario("vm.rebuild")
-def rebuild(cluster: WebCluster, directory: Path) -> Rounds:
+@scenario("vm.rebuild vm.edit")
+def static_address_and_rebuild(cluster: WebCluster, directory: Path) -> Rounds:
     create_vms(cluster, "app", running=False)
     (image := directory / "next.raw").write_bytes(b"2" * 1024)
     cluster.client.upload_image(image, "next", "2")
+    cluster.client.set_network(NetworkSpec(name="office"))
+    static = {
+        "spec.nics[0].network": "office",
+        "spec.nics[0].static_addresses": "192.0.2.21/24, 2001:db8::21/64",
+        "spec.nics[0].gateways": "192.0.2.1",
+        "spec.dns_servers": "192.0.2.53",
+    }
+    yield [
+        Case(
+            "vm.edit",
+            "/edit-vm/app",
+            [],
+            static,
+            {"vm/app": {"dns_servers": ["192.0.2.53"]}},
+            has_ids=True,
+        )
+    ]
     fields = {"image": "next:2", "confirmation": "app"}
     yield [on_vm("vm.rebuild", "app", "Rebuild", fields, {"image": "next:2", "state": "stopped"})]
 

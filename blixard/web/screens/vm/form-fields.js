@@ -16,7 +16,7 @@ import {
 import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { parseSize } from "../../lib/parse.js";
-import { formatForwards, parseForwards } from "./form-request.js";
+import { formatForwards, parseForwards, parseList } from "./form-request.js";
 
 /**
  * A size in MiB, entered as a number with a typed or a selected unit. An empty field has the value undefined.
@@ -140,7 +140,7 @@ export function NicRows({ nics, networks, keepOne, onChange }) {
             ...${texts}
             name="spec.nics[${index}].${field}"
             initial=${nic[field]?.join(", ") ?? ""}
-            parse=${(/** @type {string} */ text) => text.split(/[\s,]+/).filter(Boolean)}
+            parse=${parseList}
             onChange=${(/** @type {string[]} */ values) => change({ ...nic, [field]: values })}
           />
         `,
