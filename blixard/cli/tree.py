@@ -395,7 +395,8 @@ ROOT = Group(
 
     Examples:
         blixard image catalog
-        blixard vm create web1 --image debian:13 --nic network=nat --ssh-key ~/.ssh/id_ed25519.pub
+        blixard vm create web1 --image debian:13 --nic network=nat \\
+        --ssh-key ~/.ssh/id_ed25519.pub
         blixard vm migrate web1 --to node2
     """,
     {

@@ -334,6 +334,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.ResolveOperationRequest(id="0000000c", host_is_off=True),
         r.ResolveOperationRequest(id="0000000a", host_is_off=True),
     ),
+    "VmService/RebuildVm": (
+        r.RebuildVmRequest("plain", "spare:1"),
+        r.RebuildVmRequest("x", "spare:1"),
+    ),
     "VmService/RecreateVmDisk": (
         r.RecreateVmDiskRequest(name="diskless"),
         r.RecreateVmDiskRequest(name="x"),

@@ -97,7 +97,8 @@ async def create(
     a VM on a bridge from your LAN.
 
     Examples:
-        blixard vm create web1 --image debian:13 --nic network=nat --ssh-key ~/.ssh/id_ed25519.pub
+        blixard vm create web1 --image debian:13 --nic network=nat \\
+        --ssh-key ~/.ssh/id_ed25519.pub
         blixard vm create db1 --image debian:13 --vcpus 4 --memory 8GiB --copies 1
         blixard vm create web2 --image debian:13 --nic network=nat,forward=2222:22
         blixard vm create desk1 --cdrom debian-netinst:13 --disk 32GiB

@@ -117,6 +117,7 @@ async def test_tenants_and_policies_apply(app: InProcessNode) -> None:
     await app.upload(b"s" * 1024, name="private", tenants=("shop",))
     for tenant in ("default", "shop"):
         assert (await refusal(rebuild(app, "private:1", tenants=(tenant,)))).code is Code.NOT_FOUND
+    await app.apply(update_mask=("cdrom",))  # An image in use needs no permission.
     for method in ("VmService/DeleteVm", "VmService/CreateVm", "VmImageService/GetVmImage"):
         text = f'forbid (principal, action == Action::"{method}", resource);'
         await app.call("PolicyService/SetPolicy", SetPolicyRequest(name="p", text=text))

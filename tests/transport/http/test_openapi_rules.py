@@ -41,6 +41,7 @@ VALID_VALUES: dict[str, Any] = {
     "new_name": "b",
     "domain": "other",
     "snapshot": "s",
+    "image": "a:1",
     "volume": "v",
     "conditions": ["console"],
     "size_mib": 1,
