@@ -175,6 +175,7 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
             created_at_ms=old.created_at_ms,
             platform=old.platform,
             epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
+            root_epoch=old.root_epoch,
             home=old.home,
             recent_backups=old.recent_backups,
             recovery=old.recovery and replace(old.recovery, verification=UNSET),

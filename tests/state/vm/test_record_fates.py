@@ -111,6 +111,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "platform": (7, KEPT, KEPT, KEPT, KEPT),
     "layout": (MachineLayout(root_ports(1)), KEPT, RESET, KEPT, KEPT),
     "epoch": (7, NEW, KEPT, RESET, KEPT),
+    "root_epoch": (7, KEPT, KEPT, RESET, KEPT),
     "moving": ("m", RESET, REFUSED, REFUSED, RESET),
     "home": ("n3", KEPT, KEPT, RESET, KEPT),
     "drivers_sha256": (SHA, KEPT, RESET, KEPT, KEPT),
