@@ -105,7 +105,10 @@ const COMPOUND_FIELDS = {
  */
 function mapAccount({ user, ssh_keys, packages, hasPassword }) {
   return {
-    options: { ...nonEmpty({ user, ssh_keys, packages }), password: hasPassword ? new Expression("vm_password") : undefined },
+    options: {
+      ...nonEmpty({ user, ssh_keys, packages }),
+      password: hasPassword ? new Expression("vm_password") : undefined,
+    },
     flags: { user: user || undefined, "ssh-key": ssh_keys, packages, password: hasPassword && "-" },
   };
 }

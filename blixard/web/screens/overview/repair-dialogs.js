@@ -13,7 +13,8 @@ function recoveryPlan({ plan }) {
     "Deleted when the pause ends": plan?.deletions,
   };
   const lists = Object.entries(sections).flatMap(([title, lines]) =>
-    lines?.length ? [html`<p>${title}:</p><ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`] : []);
+    lines?.length ? [html`<p>${title}:</p><ul>${lines.map((line) => html`<li>${line}</li>`)}</ul>`] : [],
+  );
   return html`<div>${lists.length ? lists : "No data is newer than the state, and no deletion is due."}</div>`;
 }
 

@@ -42,7 +42,9 @@ export function useFirstBoot(name, nics) {
   const [text, setText] = useState("");
   const values = { user, password, ssh_keys: keys.join("\n") };
   const hasAccount = mode === "account" && (Object.values(values).some(Boolean) || packages.length > 0);
-  const { userData, error } = useGeneratedUserData(name && hasAccount ? { salt_source: name, ...values, packages } : null);
+  const { userData, error } = useGeneratedUserData(
+    name && hasAccount ? { salt_source: name, ...values, packages } : null,
+  );
   const accountFields = html`
     <${FieldErrors.Provider} value=${error}>
       <div class="form-row">
