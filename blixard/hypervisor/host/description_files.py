@@ -53,7 +53,7 @@ def find(data: Layout, ref: DataRef) -> FoundData | None:
         case DataKind.NODE:
             directories = (data.descriptions.parent,)
     path = next((path for path in (disk, *directories) if path and path.exists()), None)
-    return path and FoundData(ref, str(path), is_disk=path is disk)
+    return FoundData(ref, str(path), is_disk=path is disk) if path else None
 
 
 def find_all(data: Layout) -> list[FoundData]:

@@ -195,7 +195,9 @@ class CatchUpLoop:
         except BlixardError:  # The replica's pool is not available.
             current = ports.state().vms.get(vm.uuid)
             return None if current and current.standby_on(ports.node) else described
-        return point and StandbyRecord(
+        if point is None:
+            return None
+        return StandbyRecord(
             node=ports.node,
             checkpoint=point.checkpoint,
             taken_at_ms=point.taken_at_ms,

@@ -232,8 +232,9 @@ class _Waiter:
 
     async def close(self) -> None:
         """Close the console log."""
-        for reader in filter(None, (self._search, self._cloud_init)):
-            await asyncio.to_thread(reader.close)
+        for reader in (self._search, self._cloud_init):
+            if reader is not None:
+                await asyncio.to_thread(reader.close)
 
     def timeout_message(self, seconds: float) -> str:
         """Return the error message for a timeout."""
