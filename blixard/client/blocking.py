@@ -247,6 +247,7 @@ class Client:
     delete_policy = _blocking(AsyncClient.delete_policy)
     check_policy = _blocking(AsyncClient.check_policy)
     quotas = _blocking(AsyncClient.quotas)
+    tenant = _blocking(AsyncClient.tenant)
     quota = _blocking(AsyncClient.quota)
     set_quota = _blocking(AsyncClient.set_quota)
     remove_quota = _blocking(AsyncClient.remove_quota)

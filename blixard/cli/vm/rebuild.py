@@ -12,8 +12,8 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.wait import Timeout, vm_spinner, wait_for_vm
 from blixard.cli.images.catalog import pull_with_progress
 from blixard.cli.views.records import vm_line
-from blixard.cli.vm.query import Name
 from blixard.cli.vm.power import Force, Grace
+from blixard.cli.vm.query import Name
 from blixard.client.calls.base import present
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.vm import Power, VmState, WaitCondition
