@@ -46,8 +46,8 @@ from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
 from blixard.reconcile.host.device_loop import report_devices
 from blixard.reconcile.host.power_progress import POLL_SECONDS
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.catch_up_status import may_lack_newer_copies
 from blixard.state.placement.cordons import cordon_message
-from blixard.state.recovery.progress import may_lack_newer_copies
 
 _log = structlog.get_logger(__name__)
 

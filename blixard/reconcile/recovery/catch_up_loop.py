@@ -24,8 +24,8 @@ from blixard.reconcile.vm.plan import is_off
 from blixard.replication.index import ReplicaDamagedError
 from blixard.scheduler.recovery.catch_up import plan_catch_up
 from blixard.scheduler.recovery.findings import Finding, list_findings
+from blixard.state.catch_up_status import needs_scan
 from blixard.state.pools.disks import problem_on
-from blixard.state.recovery.progress import needs_scan
 
 _log = structlog.get_logger(__name__)
 

@@ -15,9 +15,9 @@ from blixard.model.vm import VmState
 from blixard.scheduler.recovery import changes
 from blixard.scheduler.recovery.described_records import prepared
 from blixard.scheduler.recovery.findings import Finding
+from blixard.state.catch_up_status import is_settled, needs_scan, subject_of
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.history import is_in_history
-from blixard.state.recovery.progress import is_settled, needs_scan, subject_of
 from blixard.state.replication.old_disks import has_awaited_old_disk
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm.lost_disks import lost_disks

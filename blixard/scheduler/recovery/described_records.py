@@ -18,9 +18,9 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.recovery.findings import Finding
+from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.state_restore import vm_without_work, volume_without_work
-from blixard.state.recovery.progress import needs_scan
 from blixard.state.replication.old_disks import has_awaited_old_disk
 from blixard.state.vm.lost_disks import as_created
 from blixard.state.vm.retention import vm_of

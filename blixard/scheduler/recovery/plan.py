@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.restore_pause import RecoveryPlan
+from blixard.state.catch_up_status import awaited_nodes, needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import NOT_EXAMINED, problem_on
-from blixard.state.recovery.progress import awaited_nodes, needs_scan
 from blixard.state.vm.lost_disks import lost_disks
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
-from blixard.state.recovery.progress import awaited_nodes
+from blixard.state.catch_up_status import awaited_nodes
 from blixard.state.scope import ScopedState
 
 

@@ -8,8 +8,8 @@ from blixard.model.ha import LeaseState
 from blixard.model.replicated.catch_up import CATCH_UP_LEVEL
 from blixard.state.activities.admissions import NODE_ADMISSIONS
 from blixard.state.activities.kinds import NodeAction, NodeActivity
+from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
-from blixard.state.recovery.progress import needs_scan
 
 _OBSTACLES = {
     action: row.refusing(NodeActivity) + row.waits for action, row in NODE_ADMISSIONS.items()

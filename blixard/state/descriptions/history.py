@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, Description
+from blixard.state.catch_up_status import is_settled, is_undecided
 from blixard.state.cluster import ClusterState
-from blixard.state.recovery.progress import is_settled, is_undecided
 
 
 def is_in_history(state: ClusterState, version: DataVersion) -> bool:

@@ -11,10 +11,11 @@ from blixard.model.replicated.catch_up import CatchUp, FinishScan, RecordOrigin,
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
+from blixard.state.catch_up_status import needs_scan, scan_key, subject_of
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.recovery import shared_records, vm_records
-from blixard.state.recovery.progress import needs_scan, scan_key, subject_of, with_origin
+from blixard.state.recovery.progress import with_origin
 from blixard.state.recovery.volume_records import adopt_volume
 from blixard.state.replication.replicas import without_replica
 from blixard.state.tables import vms as vm_table

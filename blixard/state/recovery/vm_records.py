@@ -13,10 +13,11 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import VolumeRecord
+from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.content import volumes_of
 from blixard.state.migration import operations
-from blixard.state.recovery.progress import is_older_record, needs_scan, with_node, with_origin
+from blixard.state.recovery.progress import is_older_record, with_node, with_origin
 from blixard.state.recovery.volume_records import attach_volumes, substitute_name
 from blixard.state.replication.old_disks import record_old_disk
 from blixard.state.replication.replicas import without_replica

@@ -14,8 +14,8 @@ from blixard.daemon.cluster.recovery_prompts import print_rebuild_plan
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.hypervisor.fake.store import FakeStore
 from blixard.model.errors import BlixardError
+from blixard.state.catch_up_status import awaited_nodes
 from blixard.state.cluster import ClusterState
-from blixard.state.recovery.progress import awaited_nodes
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.runbook import command_blocks, run_blocks
 

@@ -12,8 +12,8 @@ from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.state.activities.kinds import Activity
 from blixard.state.activities.vm_activities import activities
+from blixard.state.catch_up_status import awaited_nodes
 from blixard.state.cluster import ClusterState
-from blixard.state.recovery.progress import awaited_nodes
 from tests.support.clusters.state_restore import forget_cluster, restore_log
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost

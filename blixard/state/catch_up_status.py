@@ -1,0 +1,52 @@
+"""Tells which storage and which descriptions a recovered state has caught up with."""
+
+from __future__ import annotations
+
+from blixard.model.replicated.descriptions import Description
+from blixard.state.cluster import ClusterState
+
+SHARED_RECORDS = "shared"
+
+
+def subject_of(description: Description) -> str:
+    """Return the key in `record_origins` of the record that a description is about."""
+    if description.old_disk:
+        return description.old_disk.id
+    if vm := description.deleted.vm if description.deleted else description.vm:
+        return vm.uuid
+    return description.volumes[0].uuid if description.volumes else SHARED_RECORDS
+
+
+def is_settled(state: ClusterState, description: Description) -> bool:
+    """Return whether the records account for a description from before the latest recovery."""
+    origin = state.record_origins.get(subject_of(description))
+    return origin is not None and description.version <= origin.version
+
+
+def is_undecided(state: ClusterState, description: Description) -> bool:
+    """Return whether the described data waits for an operator."""
+    return state.catch_up is not None and any(
+        (data.ref.key, data.version) == (subject_of(description), description.version)
+        for data in state.catch_up.undecided
+    )
+
+
+def scan_key(state: ClusterState, node: str, pool: str = "") -> str:
+    """Identify a node's data directory or pool. A host that joins again is scanned again."""
+    member = None if pool and state.pools[pool].spec.shared else state.members.get(node)
+    return f"{member.id if member else ''}/{state.pools[pool].id if pool else ''}"
+
+
+def needs_scan(state: ClusterState, node: str, pool: str = "") -> bool:
+    """Return whether a node's data directory or pool may have data that is newer than the state."""
+    return state.catch_up is not None and scan_key(state, node, pool) not in state.catch_up.scanned
+
+
+def awaited_nodes(state: ClusterState) -> list[str]:
+    """Return the nodes that have yet to compare their data directories with the state."""
+    return sorted(node for node in state.nodes if needs_scan(state, node))
+
+
+def may_lack_newer_copies(state: ClusterState) -> bool:
+    """Return whether any stopped VM may have failed over to a host that is still awaited."""
+    return state.restore_pause is not None and bool(awaited_nodes(state))
