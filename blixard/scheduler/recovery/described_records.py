@@ -86,7 +86,8 @@ def _replicas(state: ClusterState, vm: VmRecord) -> tuple[StandbyRecord, ...]:
     replicas = {replica.node: replica for replica in vm.kept_standbys}
     if (current := state.vms.get(vm.uuid)) and vm.spec.protect.copies:
         for replica in current.kept_standbys:
-            if replica.node != vm.node and not needs_scan(state, replica.node):
+            is_usable = replica.node != vm.node and not vm.has_former_root(replica)
+            if is_usable and not needs_scan(state, replica.node):
                 replicas[replica.node] = replica
     return tuple(replace(replica, at_rest="") for replica in replicas.values())
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -113,7 +112,7 @@ def _without_impossible_failovers(state: ClusterState, node: str, body: FinishSc
 def _with_replica(vm: VmRecord, replica: StandbyRecord) -> VmRecord:
     """List a found replica, unless the VM's node is known to be using or dropping that replica."""
     is_unwanted = not vm.spec.protect.copies or vm.location.is_shared or vm.deleting
-    if is_unwanted or vm.node == replica.node or vm.moving is not UNSET:
+    if is_unwanted or vm.node == replica.node or vm.moving or vm.has_former_root(replica):
         return vm
     return replace(vm, standbys=(*without_replica(vm, replica.node).kept_standbys, replica))
 

@@ -26,6 +26,7 @@ from blixard.model.replicated.descriptions import (
 )
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import NodeRecord, Restoring, VmRecord, VmReport
+from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, NicSpec, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord
@@ -217,3 +218,13 @@ def test_failover_of_which_its_node_has_no_trace_is_dropped(is_scanned: bool) ->
     assert recovery.db.recovering is not is_scanned
     recovery.commit("n2", FinishScan())
     assert recovery.db.root_disk_created and not recovery.db.recovering
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_found_replica_is_listed_unless_it_has_a_former_root_disk(is_rebuilt: bool) -> None:
+    spec, recovery = replace(SPEC, protect=Protect(copies=1)), Recovery()
+    recovery.state = vm_table.put(recovery.state, replace(recovery.db, spec=spec))
+    recovery.commit("n2", FinishScan(replicas={DB.uuid: StandbyRecord("n2", "checkpoint")}))
+    recovery.scan("n1", disks("n1", 20, spec=spec, epoch=1, root_epoch=int(is_rebuilt)))
+    recovery.commit("n3", FinishScan(replicas={DB.uuid: StandbyRecord("n3", "checkpoint")}))
+    assert len(recovery.db.kept_standbys) == (0 if is_rebuilt else 2)
