@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES
+from blixard.hypervisor.disks import disk_files
 from blixard.hypervisor.host import description_files
 from blixard.hypervisor.host.layout import is_file
 from blixard.model.replicated.descriptions import DataKind, DataRef, Description, decode
 from blixard.model.trash import TrashKind
-from blixard.reconcile.deletion import disk_files
 from blixard.reconcile.deletion.guest_data import GuestData, Part
 from blixard.reconcile.deletion.ports import GatePorts
 from blixard.reconcile.deletion.rules import WITHOUT_RECORD, Cause, Evidence

@@ -17,12 +17,13 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.disks import disk_files
 from blixard.hypervisor.host.files import file_errors, remove_directory, write_private
 from blixard.hypervisor.host.layout import is_file
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import descriptions
 from blixard.model.trash import RefusalReason, TrashKind, TrashState
-from blixard.reconcile.deletion import disk_files, entries
+from blixard.reconcile.deletion import entries
 from blixard.reconcile.deletion.entries import Entry
 from blixard.reconcile.deletion.evidence import Findings, find_disks
 from blixard.reconcile.deletion.guest_data import GuestData, Part, record_summary

@@ -27,7 +27,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.replication.replica_gate import admit_replica
+from blixard.reconcile.replica_gate import admit_replica
 from blixard.reconcile.vm.migration_files import delete_own_chain
 from blixard.replication import boot
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint

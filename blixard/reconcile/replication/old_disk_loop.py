@@ -33,7 +33,7 @@ from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitB
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.replication.replica_gate import remove_replica
+from blixard.reconcile.replica_gate import remove_replica
 from blixard.reconcile.vm.plan import is_off
 from blixard.state.replication.last_copies import is_needed
 

@@ -21,9 +21,9 @@ from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.standby import LoseStandby, ReplicaFault
 from blixard.reconcile.deletion.gate import DeletionRefusedError
 from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.replica_gate import admit_replica, remove_replica
 from blixard.reconcile.replication.old_disk_bases import old_disk_bases
 from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
-from blixard.reconcile.replication.replica_gate import admit_replica, remove_replica
 from blixard.reconcile.replication.scrub import ReplicaScrubber
 from blixard.replication.index import ReplicaDamagedError
 from blixard.replication.protocol import ReplicationConnection

@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.replication.replica_gate import remove_replica
+from blixard.reconcile.replica_gate import remove_replica
 from blixard.replication.sending import chain_for
 
 _log = structlog.get_logger(__name__)
