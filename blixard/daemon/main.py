@@ -107,7 +107,7 @@ def _recover(loaded: LoadedSettings, arguments: argparse.Namespace) -> int:
 
 
 def _rejoin(loaded: LoadedSettings, addresses: list[str], file: str) -> int:
-    from blixard.daemon.cluster.rebuild import rejoin  # noqa: PLC0415 - slow import
+    from blixard.daemon.joining.rejoin import rejoin  # noqa: PLC0415 - slow import
 
     try:
         identity = asyncio.run(rejoin(loaded.settings, addresses, _read_token(file)))

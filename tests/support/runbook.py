@@ -7,8 +7,8 @@ import re
 import shlex
 import shutil
 
-from blixard.daemon.cluster.rebuild import rejoin
 from blixard.daemon.cluster.recovery_prompts import run_recovery
+from blixard.daemon.joining.rejoin import rejoin
 from blixard.daemon.main import build_parser
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import ROOT

@@ -9,9 +9,10 @@ import socket
 import pytest
 
 from blixard.client.aio import AsyncClient
-from blixard.daemon.cluster.rebuild import examine_host, prepare_rebuild, rejoin
+from blixard.daemon.cluster.rebuild import examine_host, prepare_rebuild
 from blixard.daemon.cluster.recovery_prompts import print_rebuild_plan
 from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.joining.rejoin import rejoin
 from blixard.hypervisor.fake.store import FakeStore
 from blixard.model.errors import BlixardError
 from blixard.state.catch_up_status import awaited_nodes
