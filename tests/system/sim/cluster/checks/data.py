@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -84,9 +84,11 @@ class DataCheck(Check):
         """Check a domain's disks, and return their versions."""
         return [self.verify(record.domain.name, *disk) for disk in disks_of(record)]
 
-    def verify(self, name: str, key: str, path: Path) -> int | None:
+    def verify(
+        self, name: str, key: str, path: Path, also_allowed: Iterable[int] = ()
+    ) -> int | None:
         """Check a disk, and return its version if that version is allowed."""
-        allowed = self.versions.allowed(key)
+        allowed = self.versions.allowed(key).union(also_allowed)
         try:
             version = self._read(path, allowed)
         except FileNotFoundError:
@@ -127,9 +129,18 @@ class DataCheck(Check):
                     self.losses.checkpoint_times[name] = self.world.loop.now
                     if "backup-" in name:
                         source = current_process().host, record.domain.uuid
-                        self._backed_up[source] = self.verify_domain(record)
+                        self._backed_up[source] = self._verify_backup(record)
 
         patch.setattr(Hypervisor, "_save_silently", save_and_observe)
+
+    def _verify_backup(self, record: DomainRecord) -> list[Any]:
+        """A node may read the disks that a VM has just left, before it sets them aside."""
+        state, source = self.world.state, (current_process().host, record.domain.uuid)
+        for old in state.old_disks.values():
+            if old.awaited and (old.node, old.vm) == source:
+                left = self.losses.versions_in(old.id)
+                return [self.verify(old.name, *disk, left) for disk in disks_of(record)]
+        return self.verify_domain(record)
 
     def _share_base_image(self, patch: pytest.MonkeyPatch) -> None:
         """Real hosts have an image at one path, so a shared disk outlives its first host."""

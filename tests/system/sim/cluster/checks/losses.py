@@ -57,6 +57,10 @@ class AcceptedLosses:
         self._written_at[vm] = self._now()
         self._versions.allow(key, {version, *self._reverts.get(vm, {}).get(key, ())})
 
+    def versions_in(self, old_disk: str) -> set[int]:
+        """Return the versions that a VM's disks had when they became an old disk."""
+        return set().union(*self._saved.get(old_disk, {}).values())
+
     def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
         if isinstance(command.body, CatchUp):
             self._catch_up(before, after)
