@@ -64,7 +64,8 @@ def disks_at_risk_reason(
     if doubt := vm_activities.disks_doubt(state, vm, ignoring=ignoring):
         return doubt
     for disk in vm.spec.disks:
-        if state.volumes[disk.volume].state is VolumeState.FAILED:
+        # A caller that has searched the backup stores meanwhile can have an older record.
+        if (volume := state.volumes.get(disk.volume)) and volume.state is VolumeState.FAILED:
             return f"its volume {disk.volume} has failed"
     return ""
 
