@@ -132,12 +132,14 @@ class CreateVm(Value, frozen=True, tag="create_vm"):
 
     `volumes` are the volumes to create for its disks. If the VM needs a CPU baseline and the
     cluster has none yet, the command also creates the baseline given in `platform`. Otherwise
-    `platform` is UNSET.
+    `platform` is UNSET. From OWNERSHIP_LEVEL on, `source_tenant` is the tenant that a clone's
+    source had when the request was authorized.
     """
 
     vm: VmRecord
     volumes: tuple[VolumeRecord, ...] = ()
     platform: Platform | UnsetType = UNSET
+    source_tenant: str | UnsetType = UNSET
 
 
 class ChangeVm(Value, frozen=True, tag="change_vm"):

@@ -11,6 +11,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.firmware_state import FirmwarePart
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.syntax import validate
+from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
@@ -90,8 +91,9 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         # command encrypts it again for the clone.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
     )
+    source_tenant = source.owner if state.level >= OWNERSHIP_LEVEL else UNSET
     return VmPlan(
-        body=replace(creation.body, vm=vm),
+        body=replace(creation.body, vm=vm, source_tenant=source_tenant),
         after=DeclaredVm(vm.spec, vm.power, complete_request.user_data),
         actions=(
             "clone",

@@ -9,7 +9,7 @@ its source may keep running.
 
 from __future__ import annotations
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -117,7 +117,7 @@ def change_blocker(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
     return reason
 
 
-def check_source(state: ClusterState, clone: VmRecord) -> None:
+def check_source(state: ClusterState, clone: VmRecord, tenant: str | UnsetType = UNSET) -> None:
     """Validate the source of a new VM that is a clone.
 
     :raises Refused: CONFLICT if the source was deleted or changed meanwhile, and
@@ -128,6 +128,9 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
     source = state.vms.get(clone.clone_of)
     if source is None:
         raise Refused(Code.CONFLICT, "the VM to clone was deleted concurrently", field="clone_of")
+    if tenant not in {UNSET, source.owner}:
+        message = "the VM to clone was transferred concurrently"
+        raise Refused(Code.CONFLICT, message, field="clone_of")
     cloning = clone.cloning
     if (
         reason := plain_copy_blocker(state, source)

@@ -93,7 +93,7 @@ def create(
     # Otherwise a disk determines the node.
     if vm.clone_of is UNSET and not (vm.was_undeleted or is_placed):
         affinity.check(state, command, vm, vm.node)
-    clones.check_source(state, vm)
+    clones.check_source(state, vm, body.source_tenant)
     vm = clone_targets.with_checked_target(state, command, vm)
     if (vm.report.power_generation and not vm.was_undeleted) or vm.deleting:
         raise Refused(Code.INVALID_ARGUMENT, "a new VM must be in its initial state")

@@ -11,9 +11,12 @@ import pytest
 from blixard.hypervisor.host.files import partial_path
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.records import Outcome
 from blixard.model.vm import NicSpec, VmSpec, WaitCondition
 from blixard.services.backup.restore_files import RestoreWriter
+from blixard.services.base.context import CallContext, Decision
 from blixard.services.staging.abandoned import trash_abandoned_restores
+from blixard.state.replication.recovery_points import recorded_points
 from tests.support.clusters.operated import OperatedCluster
 
 
@@ -162,3 +165,31 @@ async def test_a_drill_of_a_backup_that_is_deleted_meanwhile_has_no_verdict(
     monkeypatch.setattr(RestoreWriter, "check", delete_backup)
     assert "deleted while it was being read" in await cluster.run("vm backup drill web", code=None)
     assert not cluster.state.drills
+
+
+async def test_a_clone_that_a_transfer_overtakes_is_decided_again(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.run("vm create web --image tiny --disk 2MiB")
+    propose, codes = CallContext._propose, []
+
+    async def transfer_first(ctx: CallContext, decision: Decision) -> Outcome:
+        monkeypatch.setattr(CallContext, "_propose", propose)
+        await cluster.client.update_vm(VmSpec(name="web"), new_tenant="blue")
+        codes.append((outcome := await propose(ctx, decision)).code)
+        assert "transferred concurrently" in outcome.message
+        return outcome
+
+    monkeypatch.setattr(CallContext, "_propose", transfer_first)
+    await cluster.run("vm clone web copy")
+    assert codes == [Code.CONFLICT]
+
+
+async def test_recovery_points_allow_for_a_volume_that_is_deleted_meanwhile(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.add_vm("web")
+    earlier = cluster.vm("web")
+    await cluster.run("vm update web --no-volumes")
+    await cluster.run("volume delete web-data")
+    assert [point.kind for point in recorded_points(cluster.state, earlier, 0)] == ["disks"]
