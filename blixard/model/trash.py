@@ -43,7 +43,7 @@ class TrashEntry(Value, frozen=True):
 
     :param key: the UUID of the VM or volume, the ID of the old disk or restore, or the image's
         SHA-256.
-    :param name: the name of the VM or volume, if it is known.
+    :param name: the name of the VM or volume, if it is known. `tenant` is its owner.
     :param paths: where the data is now.
     :param is_recorded: a VM needs the data, which therefore cannot be moved to the trash.
     """
@@ -60,6 +60,7 @@ class TrashEntry(Value, frozen=True):
     since_ms: int = 0
     expires_at_ms: int = 0
     is_recorded: bool = False
+    tenant: str = ""
 
 
 _SUBJECTS = {

@@ -115,7 +115,7 @@ class NodeObservations(Value, frozen=True):
     vxlan_lost_mtus: dict[str, int] = {}
     disconnected_guests: dict[str, str] = {}
     stalls: tuple[LoopStall, ...] = ()
-    refused_deletions: tuple[TrashEntry, ...] = ()
+    trash: tuple[TrashEntry, ...] = ()
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

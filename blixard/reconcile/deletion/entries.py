@@ -37,6 +37,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     since_ms: int
     size_bytes: int
     records: str
+    tenant: str = ""
     images: tuple[str, ...] = ()
     descriptions: tuple[tuple[DataRef, bytes], ...] = ()
     refusal: RefusalReason = RefusalReason.NONE
@@ -62,6 +63,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
             kind=self.data.kind,
             key=self.data.key,
             name=self.data.name,
+            tenant=self.tenant,
             state=self.state,
             refusal=self.refusal,
             paths=tuple(part.path for part in parts),

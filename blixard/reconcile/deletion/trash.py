@@ -71,10 +71,12 @@ class Trash:
                 images |= await run(f"images {path}", partial(disk_files.base_images, path))
             else:
                 size_bytes += await ports.storage().backend.storage(part.path).used_bytes(part.path)
-        data = replace(data, parts=findings.parts, name=data.name or self._name(data, findings))
+        name, tenant = self._name_and_tenant(data, findings)
+        data = replace(data, parts=findings.parts, name=data.name or name)
         return Entry(
             id=self._id_for(data),
             data=data,
+            tenant=tenant,
             since_ms=ports.now_ms(),
             size_bytes=size_bytes,
             records=record_summary(ports.state(), ports.node, data),
@@ -190,14 +192,13 @@ class Trash:
         ids = (hashlib.sha256(name.encode()).hexdigest()[:_ID_DIGITS] for name in names)
         return next(candidate for candidate in ids if candidate not in self.entries)
 
-    def _name(self, data: GuestData, findings: Findings) -> str:
-        records = [
-            record
-            for found in findings.descriptions.values()
-            for record in (found.vm, found.deleted and found.deleted.vm, *found.volumes)
-        ]
-        records.append(retention.vm_of(self._ports.state(), data.key))
-        return next((record.name for record in records if record and record.uuid == data.key), "")
+    def _name_and_tenant(self, data: GuestData, findings: Findings) -> tuple[str, str]:
+        for found in findings.descriptions.values():
+            vm = found.deleted.vm if found.deleted else found.vm
+            if record := found.old_disk or vm or next(iter(found.volumes), None):
+                return record.name, record.owner
+        vm = retention.vm_of(self._ports.state(), data.key)
+        return ("", "") if vm is None else (vm.name, vm.owner)
 
 
 def _rename(source: Path, target: Path) -> None:

@@ -27,7 +27,11 @@ from blixard.state.pools.disks import local_pools_of
 async def admit_incoming(ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord) -> None:
     """Let the migration overwrite the VM's paths on its target, or raise FAILED_PRECONDITION."""
     paths, is_own = ports.pools.paths, await _owns_paths(ports, operation)
-    pools = map(paths.layout, local_pools_of(paths.state, vm))
+    # The note lets the cleanup delete in all local pools, so the gate has to see all of them.
+    required = map(paths.layout, local_pools_of(paths.state, vm))
+    pools = {
+        pool.vms: pool for pool in (*required, *await ports.pools.available_layouts())
+    }.values()
     volumes = (volume.uuid for volume in volumes_of(paths.state, vm))
     data = guest_data.vm_files(paths, vm.uuid, pools, volumes)
     try:

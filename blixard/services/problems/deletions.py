@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.problem import Problem, ProblemKind, Severity
-from blixard.model.trash import TRASH_DAYS, RefusalReason, TrashEntry, TrashKind, describe_refusal
+from blixard.model.trash import (
+    TRASH_DAYS,
+    RefusalReason,
+    TrashEntry,
+    TrashKind,
+    TrashState,
+    describe_refusal,
+)
 from blixard.services.problems.facts import Facts
 from blixard.state.cluster import ClusterState
 
@@ -13,7 +20,7 @@ from blixard.state.cluster import ClusterState
 def refused(facts: Facts) -> Iterator[Problem]:
     """Report each refusal."""
     for node, observed in facts.observations.items():
-        for entry in observed.refused_deletions:
+        for entry in (each for each in observed.trash if each.state is TrashState.REFUSED):
             yield Problem(
                 kind=ProblemKind.DELETION_REFUSED,
                 subject=f"trash/{entry.id}",

@@ -19,11 +19,11 @@ from blixard.model.trash import TrashState
 from blixard.reconcile.deletion.upkeep import list_entries
 from blixard.services.base.node_context import NodeContext
 from blixard.services.cluster.certificates import certificate_reply
-from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.usage.history import HOST
 
 RESOLVE_TIMEOUT_SECONDS = 1.0
 RESOLVE_INTERVAL_SECONDS = 60.0
+TRASH_ENTRIES_MAX = 100
 
 
 class Observer:
@@ -44,7 +44,7 @@ class Observer:
         with suppress(BlixardError):  # a node without listeners has no transports
             transport = node_ctx.cluster_ports.peers.transport_status()
         usage = node_ctx.usage.newest.get(HOST, Usage())
-        refused = [e for e in list_entries(node_ctx.gate) if e.state is TrashState.REFUSED]
+        trash = sorted(list_entries(node_ctx.gate), key=lambda e: e.state is not TrashState.REFUSED)
         observations = replace(
             node_ctx.host_observations(),
             not_ready_reason=not_ready_reason,
@@ -55,7 +55,7 @@ class Observer:
                 if path.node in voter_names
             ),
             hosted_relays=self._hosted_relays,
-            refused_deletions=tuple(refused[:PER_KIND_MAX]),
+            trash=tuple(trash[:TRASH_ENTRIES_MAX]),
             state_digests=tuple(node_ctx.state_machine.digests),
             memory_used_bytes=usage.memory_used_bytes,
             memory_total_bytes=usage.memory_total_bytes,

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from blixard.model.governing import TenantResource
 from blixard.model.replicated.records import TokenRecord, VmRecord
 from blixard.model.syntax.sizes import format_bytes, format_mib
+from blixard.model.trash import TrashEntry, TrashState, describe_data
 from blixard.model.vm_backup import IDS_MAX, VmBackup
 from blixard.services.access.delegation import is_visible
 from blixard.state.access.ownership import BACKUPS
@@ -111,6 +112,15 @@ def _old_disks(held: Holdings) -> _Resources:
         if disk.owner == held.tenant:
             detail, command = f"of {disk.name} on {disk.node}", f"vm old-disk delete {key}"
             yield _copy_of(held, disk.vm, _resource("old_disk", key, detail, command))
+
+
+def trash_resources(held: Holdings, entries: Sequence[TrashEntry]) -> _Resources:
+    """List the tenant's trash entries. Data that is in place needs an administrator's decision."""
+    for entry in entries:
+        detail = f"{describe_data(entry)} on {entry.node}, {entry.state}"
+        purge = [f"trash purge {entry.id} --node {entry.node}"]
+        commands = purge if entry.state is TrashState.TRASHED else []
+        yield _copy_of(held, entry.key, _resource("trash", entry.id, detail, *commands))
 
 
 def _volumes(held: Holdings) -> _Resources:

@@ -19,7 +19,8 @@ from blixard.services.backup.access import VmBackupKey, authorization_key
 from blixard.services.base.context import CallContext
 from blixard.services.base.resources import current_vm, resource_of
 from blixard.services.replication.recovery_points import search_backups
-from blixard.services.tenants.resources import LISTS, Holdings, valid_tokens
+from blixard.services.tenants.resources import LISTS, Holdings, trash_resources, valid_tokens
+from blixard.services.tenants.trash import search_trash
 from blixard.state.access.ownership import BACKUPS, FATES, AtRemoval
 
 SEARCH_SECONDS = 20.0
@@ -37,7 +38,9 @@ async def get_tenant(ctx: CallContext, request: GetTenantRequest) -> GetTenantRe
         message = "only a caller without a tenant restriction can plan the removal of a tenant"
         raise BlixardError(Code.PERMISSION_DENIED, message, field="plan_removal")
     tables = [table for table, fates in FATES.items() if fates.removal is AtRemoval.PLANNED]
-    return await _find(ctx, request, tables, SEARCH_SECONDS)
+    list_trash = BY_KEY["TrashService/ListTrash"]
+    with_trash = ctx.denial(list_trash, list_trash.request()) is None
+    return await _find(ctx, request, tables, SEARCH_SECONDS, with_trash=with_trash)
 
 
 async def leftover_warning(ctx: CallContext, tenant: str) -> str:
@@ -56,13 +59,20 @@ async def leftover_warning(ctx: CallContext, tenant: str) -> str:
 
 
 async def _find(
-    ctx: CallContext, request: GetTenantRequest, tables: Sequence[str], seconds: float
+    ctx: CallContext,
+    request: GetTenantRequest,
+    tables: Sequence[str],
+    seconds: float,
+    *,
+    with_trash: bool = False,
 ) -> GetTenantReply:
     node_ctx, tenant = ctx.node_ctx, request.tenant
     allowed = [table for table in tables if _may_list(ctx, table, tenant)]
     backups, warnings = await _backups(ctx, tenant, seconds) if BACKUPS in allowed else ([], [])
     if denied := [table.replace("_", " ") for table in tables if table not in allowed]:
         warnings.append(f"the list omits what the caller may not list: {', '.join(denied)}")
+    trash, trash_warnings = await search_trash(node_ctx, tenant) if with_trash else ([], [])
+    warnings += trash_warnings
     held = Holdings(
         node_ctx.state,
         tenant,
@@ -73,10 +83,11 @@ async def _find(
     )
 
     def resources() -> tuple[TenantResource, ...]:
+        lists = (*(LISTS[table][1](held) for table in allowed), trash_resources(held, trash))
         return tuple(
             found if request.plan_removal else replace(found, removal=())
-            for table in allowed
-            for found in sorted(LISTS[table][1](held), key=lambda each: (each.name, each.detail))
+            for listed in lists
+            for found in sorted(listed, key=lambda each: (each.name, each.detail))
         )
 
     return GetTenantReply(await compute_in_bulk(resources), tuple(warnings))

@@ -38,6 +38,8 @@ async def test_replica_returns_and_then_stays(cluster: OperatedCluster) -> None:
     description = host.context.files.description(f"replica-{entry.key}")
     await cluster.until(lambda: not replica.exists() and not description.exists())
     assert entry.state == "trashed" and entry.id in await cluster.run("trash list")
+    assert entry.id in await cluster.run("tenant show default")
+    assert entry.id not in await cluster.run("tenant show other")
 
     await host.restart()
     await cluster.run(f"trash restore {entry.id}")

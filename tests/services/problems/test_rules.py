@@ -46,7 +46,7 @@ from blixard.model.restore_pause import SetRestorePause
 from blixard.model.schedule import BackupScheduleSpec, RunRecord, ScheduleRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
-from blixard.model.trash import RefusalReason, TrashEntry
+from blixard.model.trash import TrashEntry, TrashState
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
@@ -360,7 +360,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("orphaned_disks", "pool/nas", "orphans nas",
      [on_pool, observe("n2", orphaned_disks=("nas/1a",))]),
     ("deletion_refused", "trash/1a", "trash add 1a --node n2",
-     [observe("n2", refused_deletions=(TrashEntry("1a", "n2", refusal=RefusalReason.NEWER),))]),
+     [observe("n2", trash=(TrashEntry("1a", "n2", state=TrashState.REFUSED),))]),
     ("volume_lost", "volume/data", "volume delete data",
      [put("volumes", "data", VolumeRecord("data", "d", "n1", 1, report=VolumeReport(lost=True)))]),
     ("vm_image_unavailable", "vm/web", "bring back n3",

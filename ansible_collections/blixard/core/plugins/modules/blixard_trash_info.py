@@ -41,8 +41,8 @@ EXAMPLES = r"""
 RETURN = r"""
 entries:
   description: >-
-    The entries, each with C(id), C(node), C(kind), C(key), C(name), C(state), C(refusal), C(paths), C(size_bytes), C(since_ms), C(expires_at_ms)
-    and C(is_recorded).
+    The entries, each with C(id), C(node), C(kind), C(key), C(name), C(state), C(refusal), C(paths), C(size_bytes), C(since_ms), C(expires_at_ms),
+    C(is_recorded) and C(tenant).
   type: list
   elements: dict
   returned: success
