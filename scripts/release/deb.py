@@ -18,8 +18,8 @@ from scripts.release import COLLECTION, ROOT
 from scripts.release.manual import copy_manual
 from scripts.release.wheels import GLIBC_MINOR, Wheel
 
-PYTHONS = ("3.11", "3.13")
-"""The Python versions of Debian 12 and 13. `debian/control` must accept exactly these versions."""
+PYTHONS = ("3.11", "3.12", "3.13")
+"""Those of Debian 12, Ubuntu 24.04 and Debian 13. `debian/control` must accept exactly these."""
 
 _DEBIAN = Path(__file__).with_name("debian")
 
