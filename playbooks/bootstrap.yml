@@ -9,21 +9,12 @@
   hosts: "{{ ['blixard'] + groups.blixard_relay | default([]) }}"
   gather_facts: false
   vars:
-    dist: "{{ playbook_dir }}/../.cache/dist"
     needs_wheel: >-
       {{ ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_deb', default='') is not all }}
   tasks:
     - name: Build Blixard from this checkout
       ansible.builtin.command:
-        argv:
-          - "{{ ansible_playbook_python }}"
-          - -m
-          - pip
-          - wheel
-          - --disable-pip-version-check
-          - --no-deps
-          - --wheel-dir={{ dist }}
-          - "{{ playbook_dir }}/.."
+        argv: ["{{ ansible_playbook_python }}", "{{ playbook_dir }}/../scripts/build-wheel"]
       delegate_to: localhost
       run_once: true
       become: false
@@ -34,7 +25,7 @@
 
     - name: Use the wheel on all hosts
       ansible.builtin.set_fact:
-        blixard_wheel: "{{ dist }}/{{ built.stdout | regex_search('filename=(\\S+)', '\\1') | first }}"
+        blixard_wheel: "{{ built.stdout }}"
       run_once: true
       when: needs_wheel | bool
 

@@ -261,8 +261,7 @@ def test_callback_hides_secrets_aligns_hosts_and_counts_results(play: Play, tmp_
         "TASK [Hide]    a ok: (hidden by no_log)",
         "               bb ok: (hidden by no_log)",
     ]
-    assert lines[2].startswith("TASK [Skip it] a skipped")
-    assert lines[4:6] == ["TASK [Say]     a ignored: one", "    two"]
+    assert lines[2:4] == ["TASK [Say]     a ignored: one", "    two"]
     assert lines[-2:] == [
         "PLAY RECAP  a  : ok=2 changed=0 failed=0 skipped=1 ignored=1",
         "            bb : ok=2 changed=0 failed=0 skipped=1 ignored=1",

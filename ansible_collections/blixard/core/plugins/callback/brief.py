@@ -14,6 +14,7 @@ description:
     result.
   - Failures print their complete message. C(-v) adds the results, and C(--diff) adds the
     differences.
+  - Tasks and items whose condition is false are shown only with C(-v).
   - A task whose result is hidden by C(no_log) shows only its status.
 extends_documentation_fragment:
   - result_format_callback
@@ -89,7 +90,7 @@ class CallbackModule(CallbackBase):
 
     def v2_runner_on_skipped(self, result):
         if not _is_loop(result) and not isinstance(_task(result), TaskInclude):
-            self._line(result, "skipped")
+            self._skipped(result)
 
     def v2_runner_on_unreachable(self, result):
         self._line(result, "unreachable")
@@ -103,7 +104,7 @@ class CallbackModule(CallbackBase):
         self._line(result, "failed", item=True)
 
     def v2_runner_item_on_skipped(self, result):
-        self._line(result, "skipped", item=True)
+        self._skipped(result, item=True)
 
     def v2_runner_retry(self, result):
         data = _data(result)
@@ -121,7 +122,7 @@ class CallbackModule(CallbackBase):
             return
         hosts = ", ".join(host.get_name() for host in included_file._hosts)
         text = "included {0} for {1}".format(included_file._filename, hosts)
-        self._display.display(text, color=C.COLOR_INCLUDED)
+        self._display.display(text, color=getattr(C, "COLOR_INCLUDED", C.COLOR_SKIP))  # new in ansible-core 2.18
 
     def v2_playbook_on_no_hosts_matched(self):
         self._display.display("no hosts matched", color=C.COLOR_SKIP)
@@ -143,6 +144,11 @@ class CallbackModule(CallbackBase):
             line = "{0:10}  {1} : {2}".format(head, host.ljust(width), text)
             self._display.display(line, color=_recap_color(counts))
             head = ""
+
+    def _skipped(self, result, item=False):
+        # A module that skips itself, as in check mode, gives a message instead of a reason.
+        if self._display.verbosity or _data(result).get("msg"):
+            self._line(result, "skipped", item=item)
 
     def _line(self, result, status, text=None, item=False):
         data = _data(result)
@@ -204,7 +210,7 @@ def _label(kind, name):
     return "{0} [{1}]".format(kind, name)
 
 
-# ansible-core 2.18 has only the underscored attributes, which are removed after 2.23.
+# Before 2.19, ansible-core has only the underscored attributes, which are removed after 2.23.
 
 
 def _data(result):
@@ -243,6 +249,8 @@ def _text(data, status):
     if isinstance(msg, list) and all(isinstance(line, str) for line in msg):
         msg = "\n".join(msg)
     texts = [msg if isinstance(msg, str) else ""]
+    if status in ("ok", "changed") and data.get("rc") and data.get("failed_when_result") is False:
+        return ""  # the task expects the command to fail, so the module's error message would mislead
     if status == "skipped":
         texts = [str(data.get("skip_reason") or data.get("skipped_reason") or "")]
     if status in ("failed", "ignored", "unreachable"):

@@ -1,8 +1,6 @@
 ---
 - name: Check whether this version has a guard
-  ansible.builtin.stat:
-    path: "{{ blixard_home }}/share/blixard/systemd/blixard-guard.service"
-  register: blixard_own_guard
+  ansible.builtin.import_tasks: guard_present.yml
 
 - name: Set up the guard
   when: blixard_runs_guard | bool

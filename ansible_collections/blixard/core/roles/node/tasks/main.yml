@@ -16,16 +16,34 @@
   any_errors_fatal: true
   when: blixard_engines | length > 0 and blixard_engine not in blixard_engines
 
+- name: Require the package or the wheel
+  ansible.builtin.import_tasks: require_source.yml
+
+# Computed once, because the package could be rebuilt on the controller during the run.
+- name: Identify the inventory and the version
+  ansible.builtin.set_fact:
+    blixard_setup_digest: "{{ blixard_setup_inputs | to_json | hash('sha256') }}"
+
+- name: Compare the host with its last complete setup
+  ansible.builtin.command:
+    argv: [/usr/bin/python3, "-", compare, "{{ blixard_fingerprint | to_json }}"]
+    stdin: "{{ lookup('ansible.builtin.file', 'fingerprint.py') }}"
+    expand_argument_vars: false
+  register: blixard_compared
+  changed_when: false
+  check_mode: false
+
 - name: Install the system packages
   ansible.builtin.apt:
     name: "{{ blixard_host_packages }}"
     install_recommends: false
     update_cache: true
     cache_valid_time: 3600
+  when: blixard_needs_setup | bool or blixard_consensus == 'etcd' # the role etcd needs current package lists
 
 - name: Synchronize the clock
   ansible.builtin.include_tasks: time.yml
-  when: blixard_time_sync | bool
+  when: blixard_time_sync | bool and (blixard_needs_setup | bool or blixard_ntp_servers | length > 0)
 
 - name: Mount the NFS exports
   ansible.builtin.include_tasks: nfs.yml
@@ -33,10 +51,13 @@
 
 - name: Install Blixard
   ansible.builtin.include_tasks: install.yml
+  when: blixard_needs_setup | bool
 
 - name: Open the firewall ports
   ansible.builtin.include_tasks: firewall.yml
-  when: blixard_installed.stat.exists or not ansible_check_mode
+  when:
+    - not blixard_needs_setup | bool or blixard_installed.stat.exists or not ansible_check_mode
+    - blixard_needs_setup | bool or blixard_firewall != 'auto' or blixard_comparison.firewalls | length > 0
 
 - name: Set up etcd
   ansible.builtin.include_role:
@@ -46,4 +67,4 @@
 # In check mode, a new host has no installation to inspect.
 - name: Configure and start the daemon
   ansible.builtin.include_tasks: run.yml
-  when: blixard_installed.stat.exists or not ansible_check_mode
+  when: not blixard_needs_setup | bool or blixard_installed.stat.exists or not ansible_check_mode

@@ -15,68 +15,15 @@
   ansible.builtin.include_tasks: backup_buckets.yml
   when: blixard_backup_bucket_files | length > 0
 
-- name: Validate and write the settings
-  ansible.builtin.template:
-    src: blixard.toml.j2
-    dest: /etc/blixard/blixard.toml
-    mode: "0644"
-    validate: "{{ blixard_home }}/bin/blixardd --check --config %s"
-
-- name: Install the systemd unit and other system files
-  ansible.builtin.copy:
-    src: "{{ blixard_home }}/share/blixard/{{ item.key }}"
-    dest: "{{ item.value }}"
-    remote_src: true
-    mode: "0644"
-  loop: "{{ blixard_host_files | dict2items }}"
-  loop_control:
-    label: "{{ item.value }}"
-  when: not blixard_deb
-
-- name: Order the shutdown of the host's services
-  ansible.builtin.include_tasks: host_services.yml
-  when: not blixard_deb
-
-- name: Configure write access to the backup stores
-  ansible.builtin.include_tasks: backups.yml
-
-- name: Set up the libvirt hook that checks run permits
-  ansible.builtin.include_tasks: hook.yml
-  when: not blixard_witness | bool
-
-- name: Set up libvirt for live migration with native TLS
-  ansible.builtin.include_tasks: migration.yml
-  when: not blixard_witness | bool
-
-- name: Configure how guests shut down with the host
-  ansible.builtin.include_tasks: shutdown.yml
-  when: not blixard_witness | bool
+- name: Configure the daemon, the guard and libvirt
+  ansible.builtin.include_tasks: configure.yml
+  when: blixard_needs_setup | bool
 
 - name: Prepare the host for PCI passthrough
   ansible.builtin.include_tasks: devices.yml
-  when: not blixard_witness | bool
-
-- name: Create the accounts
-  ansible.builtin.command:
-    argv: [systemd-sysusers, blixard.conf]
-  register: blixard_accounts
-  changed_when: "'Creating' in blixard_accounts.stderr"
-
-- name: Give the administrators access to the daemon
-  ansible.builtin.import_tasks: admins.yml
-
-- name: Switch to this version
-  ansible.builtin.file:
-    src: "{{ item.value }}"
-    dest: "{{ item.key }}"
-    state: link
-  loop: "{{ blixard_links | dict2items }}"
-  loop_control:
-    label: "{{ item.key }}"
-  when: not blixard_deb
-
-- name: Set up the guard and the watchdog for high availability
-  ansible.builtin.include_tasks: guard.yml
+  when:
+    - not blixard_witness | bool
+    - blixard_needs_setup | bool or blixard_iommu | bool or blixard_virtual_functions | length > 0
 
 - name: Create or join the cluster on etcd
   ansible.builtin.include_role:
@@ -90,10 +37,19 @@
     enabled: true
     state: started
     daemon_reload: true
+  when: blixard_needs_setup | bool
 
 - name: Wait until the daemon is ready
-  ansible.builtin.include_tasks: ready.yml
+  ansible.builtin.import_tasks: ready.yml
   when: not ansible_check_mode
+
+- name: Record the complete setup
+  ansible.builtin.command:
+    argv: [/usr/bin/python3, "-", record, "{{ blixard_fingerprint | to_json }}"]
+    stdin: "{{ lookup('ansible.builtin.file', 'fingerprint.py') }}"
+    expand_argument_vars: false
+  changed_when: false # the record is only a cache
+  when: blixard_needs_setup | bool and not ansible_check_mode
 
 # The daemon creates the socket when it starts. Unlike a handler, this comparison also catches a
 # restart that an interrupted run missed.
@@ -120,4 +76,5 @@
   check_mode: false
 
 - name: Restart the outdated daemons
-  ansible.builtin.import_tasks: restart_order.yml
+  ansible.builtin.include_tasks: restart_outdated.yml
+  when: blixard_outdated | length > 0

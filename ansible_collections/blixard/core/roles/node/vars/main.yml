@@ -55,9 +55,12 @@ blixard_with_relay:
       fallback_relays: "{{ blixard_relay_urls[1:4] }}"
       relay_token_file: "{{ blixard_relay_token_path if blixard_copies_relay_files or blixard_relay_token else '' }}"
       relay_ca_file: "{{ blixard_relay_ca_path if blixard_copies_relay_files or blixard_relay_ca else '' }}"
-      relay_discovery_port: >-
-        {{ blixard_relay_hosts | map('extract', hostvars) | map(attribute='blixard_relay_discovery_port', default=7842)
-           | first | default(7842) | int }}
+# Before ansible-core 2.19, a templated number becomes a string unless it is inside a list or a mapping.
+blixard_with_discovery:
+  transport:
+    iroh: >-
+      {{ {'relay_discovery_port': blixard_relay_hosts | map('extract', hostvars)
+          | map(attribute='blixard_relay_discovery_port', default=7842) | first | default(7842) | int} }}
 
 blixard_web_ui_dir: /etc/blixard/web-ui
 blixard_web_ui_files:
@@ -105,7 +108,7 @@ blixard_on_etcd:
       cert_file: /etc/blixard/etcd/client.pem
       key_file: /etc/blixard/etcd/client.key
 blixard_all_settings: >-
-  {{ (blixard_with_relay if blixard_relay_urls else {})
+  {{ (blixard_with_relay | combine(blixard_with_discovery, recursive=true) if blixard_relay_urls else {})
      | combine(blixard_with_certificate if blixard_tls_certificate or blixard_tls_key else {},
                blixard_with_oidc if blixard_oidc_issuer else {},
                {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
@@ -195,3 +198,54 @@ blixard_closed_stores: >-
   {{ ((blixard_settings.backup | default({})).stores | default({}) | combine(blixard_host_stores)).values()
      | select('match', '/(boot|etc|home|opt|root|usr|var/backups|var/spool)/') | list }}
 blixard_stores_unit: /etc/systemd/system/blixardd.service.d/backups.conf
+
+# The installation and configure.yml are skipped while their inputs and their results on the host are the same as at
+# the end of their last complete run.
+blixard_comparison: "{{ blixard_compared.stdout | from_json }}"
+blixard_needs_setup: "{{ blixard_comparison.differences | length > 0 }}"
+blixard_setup_inputs:
+  - "{{ [role_path, blixard_deb_path if blixard_deb else blixard_wheel_path] | blixard.core.files_digest }}"
+  - >-
+    {{ [blixard_all_settings, blixard_host_packages, blixard_admins, blixard_guard, blixard_watchdog_module,
+        blixard_time_sync, blixard_ntp_servers, blixard_virtual_functions] }}
+blixard_fingerprint:
+  file: /var/cache/blixard/setup.json
+  inputs: "{{ blixard_setup_digest }}"
+  paths: "{{ blixard_setup_paths | flatten }}"
+  commands:
+    packages:
+      argv: "{{ ['dpkg-query', '--show', '--showformat=${Package} ${Status};', blixard_host_packages] | flatten }}"
+    services:
+      argv: [systemctl, show, "--property=LoadState,ActiveState,UnitFileState,NeedDaemonReload",
+             blixardd, blixard-guard, chrony, ntpsec, openntpd, ntpd-rs, systemd-timesyncd]
+    firewalls:
+      argv: [sh, -c, "systemctl is-active firewalld nftables; LC_ALL=C LANGUAGE=C ufw status"]
+      pattern: \bactive\b
+    clock:
+      argv: [timedatectl, show, --property=NTPSynchronized]
+    QEMU's group:
+      argv:
+        - virsh
+        - --readonly
+        - --connect={{ blixard_settings.vm.libvirt_uri | default('qemu:///system') }}
+        - capabilities
+      pattern: <baselabel.*
+blixard_setup_paths:
+  - "{{ [blixard_deb_copy | dirname, blixard_deb_copy, blixard_deb_marker] }}"
+  - "{{ [] if blixard_deb else ['/opt/blixard/' ~ blixard_wheel | basename, blixard_home ~ '/installed.whl'] }}"
+  - "{{ [blixard_home, blixard_links | list, blixard_host_files.values() | list] }}"
+  - "{{ [blixard_closed_stores, blixard_stores_unit | dirname, blixard_stores_unit] }}"
+  - "{{ [blixard_hook | dirname, blixard_hook, blixard_libvirt_guests] }}"
+  - "{{ [blixard_qemu_conf, blixard_migration_certificates] }}"
+  - "{{ [blixard_guard_unit, blixard_guard_unit ~ '.d', blixard_guard_unit ~ '.d/watchdog.conf'] }}"
+  - /etc/blixard
+  - /etc/blixard/blixard.toml
+  - /etc/blixard/virtual-functions
+  - /etc/group
+  - /etc/needrestart/conf.d/blixard.conf
+  - /etc/passwd
+  - /etc/systemd/system/blixard-host-services.target
+  - /etc/systemd/system/wg-quick@.service.d/blixard.conf
+  - /etc/systemd/timesyncd.conf.d/blixard.conf
+  - /usr/bin/blixard-guard
+  - /usr/lib/blixard/bin/blixardd
