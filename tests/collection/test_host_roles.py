@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import jinja2
 import pytest
 import yaml
 
@@ -47,6 +48,30 @@ def test_no_task_follows_the_endpoint_of_the_controller(role: str) -> None:
     for file in (ROLES / role / "tasks").glob("*.yml"):
         if file.stem not in COVERED_BY_AN_INCLUDE.get(role, ()):
             assert not list(calls_without_environment(yaml.safe_load(file.read_text()))), file
+
+
+def conditions(node: object) -> Iterator[object]:
+    if isinstance(node, list):
+        for item in node:
+            yield from conditions(item)
+    elif isinstance(node, dict):
+        for key, value in node.items():
+            if key in ("when", "changed_when", "failed_when", "until", "that"):
+                yield from value if isinstance(value, list) else [value]
+            else:
+                yield from conditions(value)
+
+
+def test_conditions_suit_ansible_before_2_19() -> None:
+    """Those versions put a condition into an if statement, where an inline if needs parentheses."""
+    invalid = []
+    for file in (*ROLES.glob("*/tasks/*.yml"), *ROLES.parent.glob("playbooks/*.yml")):
+        for condition in conditions(yaml.safe_load(file.read_text())):
+            try:
+                jinja2.Environment(autoescape=True).parse(f"{{% if {condition} %}}{{% endif %}}")
+            except jinja2.TemplateSyntaxError:
+                invalid.append(f"{file}: {condition}")
+    assert not invalid
 
 
 def test_role_and_daemon_find_the_same_outdated_guests(tmp_path: Path) -> None:

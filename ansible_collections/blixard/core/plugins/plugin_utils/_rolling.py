@@ -187,7 +187,7 @@ def _is_only_resumed(outcome):
 
 def _reboot_cell(outcome):
     if outcome.get("rebooted"):
-        return duration(outcome["reboot_seconds"])
+        return duration(float(outcome["reboot_seconds"]))  # a string before ansible-core 2.19
     return "no longer needed" if _is_only_resumed(outcome) else "-"
 
 

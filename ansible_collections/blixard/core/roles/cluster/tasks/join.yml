@@ -15,8 +15,8 @@
 # the hosts report a different status after they have joined.
 - name: Choose the cluster to join
   ansible.builtin.set_fact:
-    blixard_seed: "{{ blixard_hosts[blixard_largest] }}"
-    blixard_seed_status: "{{ blixard_statuses[blixard_largest] }}"
+    blixard_seed: "{{ blixard_hosts[blixard_largest | int] }}"
+    blixard_seed_status: "{{ blixard_statuses[blixard_largest | int] }}"
   run_once: true
 
 - name: Join the cluster

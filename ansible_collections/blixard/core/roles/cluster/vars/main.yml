@@ -27,16 +27,15 @@ blixard_sizes: >-
 blixard_largest: "{{ blixard_sizes.index(blixard_sizes | max) }}"
 
 # This host's member record in the chosen cluster, if there is one. Member IDs are never reused.
-blixard_number: "{{ blixard_status.members | selectattr('name', 'eq', blixard_member) | map(attribute='id') | first }}"
-blixard_records: "{{ blixard_seed_status.members | selectattr('id', 'eq', blixard_number) }}"
+# Before ansible-core 2.19, a templated number becomes a string unless it is inside a list or a mapping.
+blixard_own_ids: "{{ blixard_status.members | selectattr('name', 'eq', blixard_member) | map(attribute='id') }}"
+blixard_records: "{{ blixard_seed_status.members | selectattr('id', 'eq', blixard_own_ids[0]) }}"
 
 # For a removal: the cluster as seen by this host, and by each host that responded.
-blixard_own_view:
-  host: "{{ inventory_hostname }}"
-  node: "{{ blixard_member }}"
-  id: "{{ blixard_number | default(0) }}"
-  size: "{{ blixard_status.members | length }}"
-  has_leader: "{{ blixard_status.members | selectattr('leads') | selectattr('state', 'eq', 'ready') | length > 0 }}"
+blixard_own_view: >-
+  {{ {'host': inventory_hostname, 'node': blixard_member, 'id': blixard_own_ids[0] | default(0),
+      'size': blixard_status.members | length,
+      'has_leader': blixard_status.members | selectattr('leads') | selectattr('state', 'eq', 'ready') | length > 0} }}
 blixard_views: "{{ ansible_play_hosts | map('extract', hostvars, 'blixard_view') | select }}"
 
 # A node cannot remove itself. The largest cluster comes first: a host that has not joined is a cluster of one.

@@ -42,7 +42,7 @@ blixard_etcd_free: >-
 blixard_etcd_oldest: "{{ blixard_etcd_present | map(attribute='release') | min | default(0) }}"
 blixard_etcd_further: >-
   {{ blixard_etcd_candidates | reject('in', blixard_etcd_present + blixard_etcd_emptied)
-     | selectattr('release', 'ge', blixard_etcd_oldest) }}
+     | selectattr('release', 'ge', blixard_etcd_oldest | int) }}
 
 # Preflight checks. The run fails with each message whose condition is true.
 blixard_etcd_checks:

@@ -10,4 +10,4 @@
   ignore_unreachable: true
   when:
     - not blixard_stays_down
-    - blixard_run_lock.acquired if blixard_holds_lock else blixard_step_lock.lock | default(none) is truthy
+    - (blixard_run_lock.acquired if blixard_holds_lock else blixard_step_lock.lock | default(none) is truthy)
