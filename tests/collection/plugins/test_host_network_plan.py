@@ -2,72 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_plan import plan
-
-INTERFACES = "/etc/network/interfaces"
-PREFIX = "/etc/systemd/network/00-blixard-"
-STATIC = (
-    "allow-hotplug eno1\niface eno1 inet static\n\taddress 192.0.2.11/24\n\tgateway 192.0.2.1\n"
+from tests.collection.plugins.host_surveys import (
+    ADDRESS,
+    BOND,
+    BRIDGE,
+    INTERFACES,
+    PREFIX,
+    STATIC,
+    VLAN,
+    Json,
+    bridged_host,
+    change,
+    link,
+    survey,
 )
-ADDRESS = {"local": "192.0.2.11", "prefixlen": 24, "scope": "global"}
-BRIDGE = {"name": "br0", "type": "bridge", "ports": ["primary"]}
-BOND = {"name": "bond0", "type": "bond", "ports": ["eno2", "primary"], "mode": "802.3ad"}
-VLAN = {"name": "br0.20", "type": "vlan", "parent": "br0", "id": 20}
-Json = dict[str, Any]
-
-
-def link(name: str, kind: str = "", **fields: object) -> Json:
-    info = {"linkinfo": {"info_kind": kind}} if kind else {}
-    mac = f"52:54:00:00:00:0{name[-1]}"
-    return {"ifname": name, "link_type": "ether", "address": mac, "mtu": 1500, **info, **fields}
-
-
-def survey(interfaces: str = STATIC, **fields: object) -> Json:
-    """Describe a freshly installed host with two NICs."""
-    return {
-        "links": [link("eno1", addr_info=[ADDRESS]), link("eno2")],
-        "routes": [{"dst": "default", "gateway": "192.0.2.1", "dev": "eno1"}],
-        "ssh_address": "192.0.2.11",
-        "networkd": {"ActiveState": "inactive", "UnitFileState": "disabled"},
-        "other_managers": [],
-        "ifupdown_files": {INTERFACES: interfaces},
-        "network_files": {},
-        "networkd_paths": [],
-        "files": {"/etc/resolv.conf": "search example.org\nnameserver 192.0.2.1\n"},
-        "files_with_drop_ins": [],
-        "resolv_conf_target": "/etc/resolv.conf",
-        "dhcp_clients": {},
-        "is_busy": False,
-        **fields,
-    }
-
-
-def change(host: Json, *devices: Json) -> Any:
-    result = plan(host, list(devices))
-    assert not result["refusal"]
-    return result["change"]
-
-
-def bridged_host() -> Json:
-    """Describe the host after the role has created br0, with one guest."""
-    files = change(survey(), BRIDGE)["files"]
-    bridge = link("br0", "bridge", addr_info=[ADDRESS], address=link("eno1")["address"])
-    return survey(
-        files.pop(INTERFACES),
-        files=files,
-        links=[
-            link("eno1", master="br0"),
-            link("eno2"),
-            bridge,
-            link("vnet0", "tun", master="br0"),
-        ],
-        routes=[{"dst": "default", "gateway": "192.0.2.1", "dev": "br0", "protocol": "static"}],
-        networkd={"ActiveState": "active", "UnitFileState": "enabled"},
-    )
 
 
 @pytest.mark.parametrize(
@@ -163,6 +114,10 @@ def test_bridge_with_a_guest_is_never_deleted() -> None:
         ([{**BRIDGE, "addresses": ["192.0.2.12/24"]}], "would lose 192.0.2.11"),
         ([{**BRIDGE, "ports": ["br0.20"]}, VLAN], "built on itself"),
         ([{**BRIDGE, "ports": ["eno1", "eno2"]}], "could form a loop"),
+        ([{**BRIDGE, "ipv6": False, "accept_ra": True}], "ipv6 is false"),
+        ([{**BRIDGE, "networkd": {"netdev": {"Bridge": {"STP": True}}}}], "the role sets STP"),
+        ([{**BRIDGE, "networkd": {"network": {"Network": {"NTP": "a\nb"}}}}], "one line"),
+        ([{**BOND, "primary": "eno2"}], "needs the mode active-backup"),
         ([BRIDGE, BRIDGE], "listed twice"),
         ([BRIDGE, BOND], "eno1 is a port of both"),
         ([{**BRIDGE, "ports": ["bond0"]}, {**BOND, "dhcp": True}], "move its IP settings to br0"),
@@ -184,8 +139,11 @@ def test_wrong_inventory_is_refused(devices: list[Json], message: str) -> None:
         (survey("mapping eno*\n" + STATIC), "`mapping eno*` is not supported"),
         (survey(STATIC + "iface br9 inet manual\nbridge_ports eno1"), "connected to br9"),
         (survey(""), "would lose 192.0.2.11"),
-        (survey(ifupdown_files={f"{INTERFACES}.d/50-cloud-init": STATIC}), "cloud-init writes"),
-        (survey(other_managers=["netplan"]), "netplan manages"),
+        (survey(other_managers=["NetworkManager"]), "NetworkManager manages"),
+        (survey(STATIC + "up ip route add 10.0.0.0/8 dev eno2"), "the option up (ip)"),
+        (survey(STATIC + "up ip route del default"), "the option up (ip)"),
+        (survey(STATIC + "up ethtool -K eno1 sg off"), "ethtool's setting sg"),
+        (survey(STATIC + "up ethtool -K eno2 tso off"), "add eno2"),
         (survey(is_busy=True), "earlier change is not finished"),
         (survey(networkd_paths=["/etc/systemd/network/old.network"]), "would activate"),
         (survey(network_files={"eno1": "lan.network"}), "both lan.network and"),

@@ -19,6 +19,7 @@ Devices = list[dict[str, object]]
 
 BRIDGE: dict[str, object] = {"name": "br0", "type": "bridge", "ports": ["primary"]}
 STATE = "/var/lib/blixard-host-network"
+UNMASK = "rm /etc/systemd/system/systemd-{networkd,udev}*; systemctl daemon-reload"
 LOOPBACK = "source /etc/network/interfaces.d/*\n\nauto lo\niface lo inet loopback\n\n"
 
 
@@ -30,6 +31,7 @@ class NetworkHost:
         self.name = name
         self.subnet = f"10.213.{(lab.directory / 'number').read_text().strip()}"
         self.address = f"{self.subnet}.1{name[-1]}"
+        self.router = f"{self.subnet}.2"
 
     def run(self, script: str) -> str:
         """Run a script over a new SSH connection."""
@@ -92,3 +94,31 @@ class NetworkHost:
             output, _ = playbook.communicate()
         assert bool(playbook.returncode) == fails, output
         return output
+
+
+@contextmanager
+def lan_router(host: NetworkHost, addresses: dict[str, str]) -> Iterator[None]:
+    """Run a router with DNS on the host's LAN. `addresses` are its DHCP leases by MAC address."""
+    on_lan = ["nsenter", f"--net={host.lab.directory}/net"]
+    # The machine that runs the lab is on the LAN too, and must not get the router advertisements.
+    setup = f"""
+        nft 'table bridge router {{ chain output {{
+            type filter hook output priority 0; oifname uplink ether type ip6 drop; }}; }}'
+        ip address replace {host.router}/24 dev lab
+        ip address replace 2001:db8::2/64 dev lab nodad
+        echo 1 >/proc/sys/net/ipv4/ip_forward
+        echo 1 >/proc/sys/net/ipv6/conf/lab/forwarding"""
+    command = [
+        *("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"),
+        *(f"--dhcp-range={host.subnet}.0,static", f"--dhcp-leasefile={host.lab.directory}/leases"),
+        *("--domain=example.test", f"--host-record=nas.example.test,{host.router}"),
+        *("--dhcp-range=2001:db8::,ra-only", "--ra-param=lab,10,1800", "--quiet-ra"),
+        "--local=/example.test/",
+        *(f"--dhcp-host={mac},{address}" for mac, address in addresses.items()),
+    ]
+    subprocess.run([*on_lan, "sh", "-ec", setup], check=True)
+    with subprocess.Popen([*on_lan, *command]) as server:
+        try:
+            yield
+        finally:
+            server.terminate()

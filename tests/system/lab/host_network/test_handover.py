@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 
 import pytest
 
 from tests.support.clusters.lab import Lab
 from tests.support.waiting import wait_until
-from tests.system.lab.host_network.hosts import BRIDGE, NetworkHost
+from tests.system.lab.host_network.hosts import BRIDGE, NetworkHost, lan_router
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)]
 
@@ -32,21 +31,8 @@ def lab() -> Iterator[Lab]:
         lab.run_on("node1", "dpkg --purge dhcpcd-base")
         lab.run_on("node2", "dpkg --purge isc-dhcp-client")
         hosts = [NetworkHost(lab, name) for name in HOSTS.values()]
-        subnet, on_lan = hosts[0].subnet, ["nsenter", f"--net={lab.directory}/net"]
-        subprocess.run(
-            [*on_lan, "ip", "address", "add", f"{subnet}.2/24", "dev", "lab"], check=True
-        )
-        router = [
-            *("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts"),
-            *(f"--dhcp-range={subnet}.0,static", f"--dhcp-leasefile={lab.directory}/leases"),
-            *("--domain=example.test", f"--host-record=nas.example.test,{subnet}.2"),
-            *(f"--dhcp-host={host.links()['host0']['address']},{host.address}" for host in hosts),
-        ]
-        with subprocess.Popen([*on_lan, *router]) as server:
-            try:
-                yield lab
-            finally:
-                server.terminate()
+        with lan_router(hosts[0], {h.links()["host0"]["address"]: h.address for h in hosts}):
+            yield lab
     finally:
         lab("down")
 
@@ -118,7 +104,17 @@ iface host0 inet6 static
     assert host.configuration() == before
     host.run("ip address delete 192.0.2.7/32 dev host0")
 
+    host.run("ip route delete 198.51.100.0/24")  # the rollback's ifup adds the route again
+    output = host.play([BRIDGE], "-eblixard_host_network_timeout=25", fails=True)
+    assert "rolled the change back, because the host gained the IPv4 route to 198.51" in output
+
+    host.run(f"ip route add 203.0.113.0/24 via {router} proto bird")
     host.play([BRIDGE])
+    host.run("ip address add 192.0.2.7/32 dev br0")
+    before = host.configuration()
+    assert "dev br0 proto bird" in before
+    host.run("systemctl restart systemd-networkd; /lib/systemd/systemd-networkd-wait-online")
+    assert host.configuration() == before
     boot(host)
     routes = host.run("systemctl start network-online.target; ip route; ip -6 route")
     for route in (f"default via {router}", f"100.0/24 via {router}", "default via 2001:db8::1"):

@@ -16,7 +16,7 @@ from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster
 from tests.system.lab.ha import guest
 from tests.system.lab.ha.cluster import MEMORY_MIB
-from tests.system.lab.host_network.hosts import BRIDGE, STATE, Devices, NetworkHost
+from tests.system.lab.host_network.hosts import BRIDGE, STATE, UNMASK, Devices, NetworkHost
 from tests.system.lab.moves.cluster import NAMES
 from tests.system.lab.moves.host import Host
 from tests.system.lab.shared_storage.kernels import BECOME_WITNESS, wait
@@ -31,7 +31,6 @@ BOND: dict[str, object] = {
     "ports": ["vec1", "primary"],
     "mode": "active-backup",
 }
-UNMASK = "rm /etc/systemd/system/systemd-{networkd,udev}*; systemctl daemon-reload"
 CREATE_GUEST = f"""blixard network create lan --bridge br0
 blixard image import /mnt/shared/guest.img --name counter --version 1
 blixard vm create web --image counter:1 --memory {MEMORY_MIB}MiB --nic network=lan --node node1 \

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
+from ansible_collections.blixard.core.plugins.plugin_utils import _host_network_commands as commands
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model import (
-    IpConfig,
-    Refusal,
+    DHCP_SETTINGS,
+    Conversion,
     Route,
+    Setting,
     parse_address,
 )
 
@@ -24,9 +26,16 @@ _METHODS = {"inet static", "inet dhcp", "inet manual", "inet6 static", "inet6 au
 # The inventory or the kernel's current state supplies these settings.
 _SUPERSEDED = re.compile(
     r"netmask|network|broadcast|mtu|vlan-raw-device|slaves|bridge-(ports|stp|fd|maxwait|waitport|hw|vlan-aware|vids)"
-    r"|bond-(slaves|master|mode|miimon|updelay|downdelay|lacp-rate|xmit-hash-policy)"
+    r"|bond-(slaves|master|mode|lacp-rate|xmit-hash-policy)|metric|pointopoint|accept-ra|autoconf|privext|dad-interval"
 )
-_ROUTE_COMMAND = re.compile(r"(?:/\S+/)?ip (?:-[46] )?route (add|replace|del|delete) (\S+) via (\S+)(?: dev (\S+))?")
+_UP, _DOWN = ("pre-up", "up", "post-up"), ("pre-down", "down", "post-down")
+_BOND_SETTINGS = {
+    "bond-miimon": ("MIIMonitorSec", "ms"),
+    "bond-updelay": ("UpDelaySec", "ms"),
+    "bond-downdelay": ("DownDelaySec", "ms"),
+    "bond-min-links": ("MinLinks", ""),
+}
+_RESELECT_POLICIES = {"0": "always", "1": "better", "2": "failure"}
 
 
 @dataclass
@@ -60,8 +69,6 @@ def _parse_file(path: str, text: str) -> Iterator[Stanza]:
     for line in re.findall(r"[ \t]*#.*\n?|(?:.*\\\r?\n)*.*\n?", text):
         words = re.sub(r"\\\r?\n|(?:^|\s)#.*", " ", line).split()
         if words and (words[0] in _OTHER_KEYWORDS or _START_LIST.fullmatch(words[0])):
-            if words[0] in ("mapping", "rename") or (_START_LIST.fullmatch(words[0]) and set("/=") & set("".join(words))):
-                raise Refusal(f"{path}: `{' '.join(words)}` is not supported: name each interface directly")
             yield stanza
             stanza = Stanza(path, words, [])
         elif words:
@@ -70,47 +77,97 @@ def _parse_file(path: str, text: str) -> Iterator[Stanza]:
     yield stanza
 
 
-def ip_config(stanzas: list[Stanza]) -> IpConfig:
+def indirect_names(stanzas: list[Stanza]) -> list[str]:
+    """Return an obstacle for each line that hides which device a stanza configures."""
+    return [
+        f"{stanza.path}: `{' '.join(stanza.words)}` is not supported: name each interface directly"
+        for stanza in stanzas
+        if stanza.words[0] in ("mapping", "rename")
+        or (_START_LIST.fullmatch(stanza.words[0]) and set("/=") & set("".join(stanza.words)))
+    ]
+
+
+def ipv6_sysctls(stanzas: list[Stanza]) -> dict[str, int]:
+    """Return the sysctls that ifupdown sets when it starts a device."""
+    sysctls = {"accept_ra": 1, "autoconf": 1}
+    for stanza in stanzas:
+        options = dict(stanza.options)
+        if stanza.words[2:] == ["inet6", "static"]:
+            sysctls["autoconf"] = int(options.get("autoconf") == "1")
+            if "gateway" in options:
+                sysctls["accept_ra"] = 0
+        if options.get("accept-ra", "").isdecimal():
+            sysctls["accept_ra"] = int(options["accept-ra"])
+    return sysctls
+
+
+def convert(stanzas: list[Stanza]) -> Conversion:
     """Combine the stanzas of one device."""
-    config = IpConfig(accept_ra=not any(stanza.words[2:] == ["inet6", "static"] for stanza in stanzas))
+    result = Conversion()
     for stanza in stanzas:
         heading = " ".join(stanza.words)
-        if "cloud-init" in stanza.path:
-            raise Refusal(f"cloud-init writes {stanza.path}: disable its network configuration, and rename the file")
         if " ".join(stanza.words[2:]) not in _METHODS:
-            raise Refusal(f"{stanza.path}: `{heading}` is not supported: use a static address or DHCP for IPv4")
-        config = replace(config, dhcp=config.dhcp or stanza.words[3] == "dhcp")
+            result.obstacles.append(f"{stanza.path}: `{heading}` is not supported: use a static address or DHCP for IPv4")
+        elif stanza.words[3] == "dhcp":
+            result.update(dhcp=True)
+            result.add("settings", *DHCP_SETTINGS)
         for key, value in stanza.options:
             try:
-                config = _with_option(config, stanza, key, value)
+                _convert_option(result, stanza, key, value)
             except ValueError as error:
-                raise Refusal(f"{stanza.path}: correct or remove the option {key} of `{heading}`: {error}") from error
-    return config
+                # Only the program is named, because its arguments can contain a secret.
+                program = f" ({value.partition(' ')[0]})" if key in _UP + _DOWN else ""
+                result.obstacles.append(f"{stanza.path}: correct or remove the option {key}{program} of `{heading}`: {error}")
+    return result
 
 
-def _with_option(config: IpConfig, stanza: Stanza, key: str, value: str) -> IpConfig:
-    if key == "address":
-        netmask = dict(stanza.options).get("netmask")
-        address = f"{value}/{netmask}" if netmask and "/" not in value else value
-        return replace(config, addresses=(*config.addresses, parse_address(address)))
-    if key == "gateway":
-        return replace(config, routes=(*config.routes, Route.parse("default", value)))
-    if key in ("dns-nameservers", "dns-nameserver"):
-        return replace(config, dns=(*config.dns, *value.replace(",", " ").split()))
-    if key in ("dns-search", "dns-domain"):
-        return replace(config, domains=(*config.domains, *value.split()))
-    if key == "accept-ra":
-        return replace(config, accept_ra=value != "0")
-    command = _ROUTE_COMMAND.fullmatch(value)
-    if command and command[4] in (None, "$IFACE", stanza.device):
-        deletes = command[1].startswith("del")
-        if key in ("up", "post-up") and not deletes:
-            return replace(config, routes=(*config.routes, Route.parse(command[2], command[3])))
-        if key in ("down", "pre-down", "post-down") and deletes:
-            return config
-    if not _SUPERSEDED.fullmatch(key):
-        raise ValueError("the role cannot convert it for systemd-networkd")
-    return config
+def _convert_option(result: Conversion, stanza: Stanza, key: str, value: str) -> None:
+    options = dict(stanza.options)
+    bond = options.get("bond-master", stanza.device)
+    if key == "address" and "pointopoint" in options:
+        address = parse_address(value.partition("/")[0] + "/32")
+        result.add("addresses", address)
+        result.add("address_options", (address, (("Peer", parse_address(options["pointopoint"] + "/32")),)))
+    elif key == "address":
+        has_netmask = "netmask" in options and "/" not in value
+        result.add("addresses", parse_address(f"{value}/{options['netmask']}" if has_netmask else value))
+    elif key == "gateway":
+        result.add("routes", Route.parse("default", value, (("Metric", options["metric"]),) if "metric" in options else ()))
+    elif key in ("dns-nameservers", "dns-nameserver"):
+        result.add("dns", *value.replace(",", " ").split())
+    elif key in ("dns-search", "dns-domain"):
+        result.add("domains", *value.split())
+    elif key == "dad-attempts":
+        if value == "0":  # other values only limit how long ifup waits
+            result.add("settings", Setting("Network", "IPv6DuplicateAddressDetection", "0"))
+    elif key == "hwaddress" and (mac := re.fullmatch(r"(?:ether )?((?:\w\w:){5}\w\w)", value)):
+        result.device_settings.append((stanza.device, Setting("Link", "MACAddress", mac[1].lower())))
+    elif key == "bond-primary":
+        result.primary = value.partition(" ")[0]
+    elif key == "bond-primary-reselect":
+        policy = _RESELECT_POLICIES.get(value, value)
+        result.device_settings.append((bond, Setting("Bond", "PrimaryReselectPolicy", policy, "netdev")))
+    elif key in _BOND_SETTINGS:
+        name, unit = _BOND_SETTINGS[key]
+        result.device_settings.append((bond, Setting("Bond", name, f"{int(value)}{unit}", "netdev")))
+    elif key.startswith("offload-"):
+        result.device_settings += commands.ethtool(f"ethtool -K {stanza.device} {key.removeprefix('offload-')} {value}")
+    elif key in _UP + _DOWN:
+        for command in commands.split(value, stanza.device):
+            _convert_command(result, stanza.device, command, is_up=key in _UP)
+    elif not _SUPERSEDED.fullmatch(key):
+        raise ValueError(commands.UNSUPPORTED)
+
+
+def _convert_command(result: Conversion, device: str, command: str, *, is_up: bool) -> None:
+    if is_up and command.startswith("ethtool "):
+        result.device_settings += commands.ethtool(command)
+    elif not re.fullmatch(r"sleep \d+", command):
+        route, adds = commands.route(command, device)
+        if adds != is_up:
+            raise ValueError(commands.UNSUPPORTED)
+        if adds:
+            result.add("routes", route)
 
 
 def without(stanzas: list[Stanza], devices: Collection[str]) -> dict[str, str]:

@@ -9,12 +9,15 @@ from __future__ import annotations
 from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 
+from ansible_collections.blixard.core.plugins.plugin_utils._host_network_addressing import with_options
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_host import Host
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model import (
     PRIMARY,
     Device,
     IpConfig,
     Refusal,
+    Setting,
+    family,
 )
 
 
@@ -32,10 +35,11 @@ class Layout:
                 if port in self.masters:
                     raise Refusal(f"{port} is a port of both {self.masters[port]} and {device.name}: list it once")
                 self.masters[port] = device.name
-        for device in self.devices.values():
-            self._check_type(device)
+        self._device_settings = [pair for name in self.devices for pair in host.conversion(name).device_settings]
         for name in (*self.devices, *self.removed):
             self._check_neighbors(name)
+        for device in self.devices.values():
+            self._check_type(device)
         self.devices = {name: self._with_current_settings(device) for name, device in self.devices.items()}
         self.ip_configs = {name: self._ip_config(device) for name, device in self.devices.items()}
         self._check_access()
@@ -43,6 +47,19 @@ class Layout:
     def mac(self, name: str) -> str:
         """Return the MAC address under which switches and DHCP servers already know the host."""
         return self._host.mac(self._origin(name))
+
+    def carried(self, name: str) -> list[Setting]:
+        """Return the settings from the host's files that stay with a device."""
+        settings = [setting for device, setting in self._device_settings if device == name]
+        master = self.devices.get(self.masters.get(name))
+        # Other devices get their MAC address from their netdev file, or from their bond.
+        if self.devices[name].type == "nic" and not (master and master.type == "bond"):
+            return settings
+        return [setting for setting in settings if (setting.file, setting.key) != ("network", "MACAddress")]
+
+    def top(self, name: str) -> str:
+        """Return the device that takes over a device's addresses and routes."""
+        return self.top(self.masters[name]) if name in self.masters else name
 
     def _origin(self, name: str) -> str:
         """Return the existing device whose MAC address and MTU a device takes."""
@@ -54,11 +71,12 @@ class Layout:
         return max(origins, key=lambda origin: (origin == host.ssh_device(), host.mac(origin) in in_use))
 
     def _resolve_primary(self, device: Device) -> Device:
-        if PRIMARY not in device.lower:
+        if PRIMARY not in (device.name, device.primary, *device.lower):
             return device
         nic = self._host.primary_nic(self._named_ports)
         ports = tuple(nic if port == PRIMARY else port for port in device.ports)
-        return replace(device, ports=ports, parent=device.parent and nic)
+        names = {key: nic for key in ("name", "parent", "primary") if getattr(device, key) == PRIMARY}
+        return replace(device, ports=ports, **names)
 
     def _check_type(self, device: Device) -> None:
         host, name = self._host, device.name
@@ -73,40 +91,51 @@ class Layout:
             if kind == "bridge" or (device.type == "bond" and kind != "nic"):
                 raise Refusal(f"the {kind} {port} cannot be a port of the {device.type} {name}: remove the port")
         if device.type == "bridge" and len(device.ports) > 1 and device.stp is None:
-            raise Refusal(f"the ports of {name} could form a loop: put them into a bond, or set stp")
+            host.obstacles.append(f"the ports of {name} could form a loop: put them into a bond, or set stp")
         if device.vlans is None and host.settings(name).get("vlan_filtering"):
-            raise Refusal(f"{name} filters VLANs: list them in the option vlans, or set vlans to [] to stop filtering")
+            host.obstacles.append(f"{name} filters VLANs: list them in the option vlans, or set vlans to [] to stop filtering")
 
     def _check_neighbors(self, name: str) -> None:
         """Refuse to change a device on which a guest or an unlisted device depends."""
         host, known = self._host, {*self.devices, *self.removed}
         ports = [port for port in host.ports(name) if port not in known]
         if ports and name in self.removed:
-            raise Refusal(f"{name} cannot be removed while {ports[0]} is attached: move its VMs and networks first")
+            host.obstacles.append(f"{name} cannot be removed while {ports[0]} is attached: move its VMs and networks first")
         neighbors = [
             host.links.get(name, {}).get("master"),
             *(other for other, link in host.links.items() if link.get("link") == name),
             *(port for port in ports if host.type(port) in ("nic", "bond", "vlan")),
             # A stanza that is not active now would claim the device at the next boot.
             *(stanza.device for stanza in host.stanzas if name in stanza.lower),
+            *(device for device, _setting in host.conversion(name).device_settings),
         ]
         for other in neighbors:
             if other and other not in known:
-                raise Refusal(f"{name} is connected to {other}: add {other} to blixard_host_network, or remove it")
+                host.obstacles.append(f"{name} is connected to {other}: add {other} to blixard_host_network, or remove it")
 
     def _with_current_settings(self, device: Device) -> Device:
         current = self._host.settings(device.name)
         device = replace(device, mtu=self._mtu(device.name))
         for lower in device.lower:
             if self._mtu(lower) < device.mtu:
-                raise Refusal(f"the MTU of {device.name} exceeds that of {lower}: set mtu on both")
+                self._host.obstacles.append(f"the MTU of {device.name} exceeds that of {lower}: set mtu on both")
         if device.type == "bridge" and device.stp is None:
             return replace(device, stp=bool(current.get("stp_state")))
         if device.type == "bond":
             rate = device.lacp_rate or current.get("ad_lacp_rate", "slow")
             policy = device.hash_policy or current.get("xmit_hash_policy", "layer2")
+            device = replace(device, primary=self._bond_primary(device))
             return replace(device, hash_policy=policy, lacp_rate=rate if device.mode == "802.3ad" else None)
         return device
+
+    def _bond_primary(self, bond: Device) -> str:
+        host, eligible = self._host, bond.ports if bond.mode == "active-backup" else ()
+        if bond.primary is None:
+            configured = [host.conversion(name).primary for name in (bond.name, *bond.ports)]
+            return next((port for port in (*configured, host.settings(bond.name).get("primary")) if port in eligible), "")
+        if bond.primary and bond.primary not in eligible:
+            host.obstacles.append(f"{bond.name}: the option primary needs the mode active-backup, and one of the bond's ports")
+        return bond.primary
 
     def _mtu(self, name: str) -> int:
         device = self.devices[name]
@@ -125,52 +154,39 @@ class Layout:
         name = device.name
         if name in self.masters:
             if device.addresses or device.dhcp or device.gateway or device.routes or device.dns:
-                raise Refusal(f"{name} is a port: move its IP settings to {self.masters[name]}")
+                self._host.obstacles.append(f"{name} is a port: move its IP settings to {self.masters[name]}")
             return IpConfig()
         sources = [source for source in self._with_ports(name) if self._host.ip_config(source).has_address]
         sources.sort(key=lambda source: source != self._host.ssh_device())
-        config = self._host.ip_config(sources[0]) if sources else IpConfig()
-        if device.addresses is not None or device.dhcp:
-            config = replace(config, addresses=device.addresses or (), dhcp=bool(device.dhcp))
-        elif len(sources) > 1:
-            raise Refusal(f"both {sources[0]} and {sources[1]} have addresses: set addresses or dhcp on {name}")
-        elif device.dhcp is not None:
-            config = replace(config, dhcp=False)
-        if not config.has_address:
-            if device.gateway or device.routes or device.dns or device.accept_ra:
-                raise Refusal(f"{name} has IP settings but no address: set addresses or dhcp")
-            return IpConfig()
-        inherited = {
-            "gateway": tuple(route for route in config.routes if route.is_default and config.addresses),
-            "routes": tuple(route for route in config.routes if not route.is_default),
-            "dns": config.dns,
-            "accept_ra": config.accept_ra,
-        }
-        device = replace(device, **{key: value for key, value in inherited.items() if getattr(device, key) is None})
-        routes = sorted({*device.gateway, *device.routes}, key=lambda route: (route.to, route.via))
-        return replace(config, routes=tuple(routes), dns=device.dns, accept_ra=device.accept_ra)
+        if len(sources) > 1 and device.addresses is None and not device.dhcp:
+            self._host.obstacles.append(f"both {sources[0]} and {sources[1]} have addresses: set addresses or dhcp on {name}")
+        inherited = self._host.ip_config(sources[0]) if sources else IpConfig(link_local=self._host.uses_ipv6())
+        return with_options(inherited, device)
 
     def _check_access(self) -> None:
         """Refuse a layout that is certain to cut the host off."""
         host, known, configs = self._host, {*self.devices, *self.removed}, self.ip_configs.values()
 
         def may_be_assigned(address: str) -> bool:
-            return any(config.accept_ra if ":" in address else config.dhcp for config in configs)
+            return any(config.accept_ra or config.dhcp6 if ":" in address else config.dhcp for config in configs)
 
         owners: dict[str, str] = {}
         for name, config in self.ip_configs.items():
             for address in config.addresses:
                 if (owner := owners.setdefault(address.partition("/")[0], name)) != name:
-                    raise Refusal(f"both {owner} and {name} would have {address}: set addresses to [] on one device")
+                    host.obstacles.append(f"both {owner} and {name} would have {address}: set addresses to [] on one device")
         address = host.survey["ssh_address"]
         if host.ssh_device() in known and address not in owners and not may_be_assigned(address):
-            raise Refusal(f"the host would lose {address}, to which Ansible connects: add it to a device's addresses")
-        has_default = any(route.is_default for config in configs for route in config.routes)
-        if has_default or any(device.gateway == () for device in self.devices.values()):
+            host.obstacles.append(f"the host would lose {address}, to which Ansible connects: add it to a device's addresses")
+        if any(device.gateway == () for device in self.devices.values()):
             return
+        routed = {family(route.to) for config in configs for route in config.routes if route.is_default}
+        # The inventory can give up IPv6 by listing no such address.
+        unrouted = {4, *map(family, owners)} - routed
         for route in host.default_routes():
-            if route["dev"] in known and not may_be_assigned(route["gateway"]):
-                raise Refusal(f"the host would lose its default route: set gateway to {route['gateway']}, or to []")
+            gateway, is_ours = route["gateway"], route.get("protocol", "boot") in ("boot", "static", "dhcp")
+            if is_ours and route["dev"] in known and family(gateway) in unrouted and not may_be_assigned(gateway):
+                host.obstacles.append(f"the host would lose its default route: set gateway to {gateway}, or to []")
 
 
 def _sorted_with_nics(entries: list[Device]) -> dict[str, Device]:

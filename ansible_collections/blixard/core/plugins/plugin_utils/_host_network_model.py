@@ -7,32 +7,67 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from ipaddress import ip_address, ip_interface, ip_network
+from typing import NamedTuple
 
-from ansible.module_utils.common.validation import check_type_bool, check_type_list
+from ansible.module_utils.common.validation import check_type_bool, check_type_dict, check_type_list
 
 PRIMARY = "primary"
 DEFAULT_ROUTES = {4: "0.0.0.0/0", 6: "::/0"}
-_COMMON_OPTIONS = {"name", "type", "mtu", "addresses", "dhcp", "gateway", "routes", "dns", "accept_ra"}
-_REQUIRED_OPTIONS = {"bridge": {"ports"}, "bond": {"ports", "mode"}, "vlan": {"parent", "id"}}
-_OTHER_OPTIONS = {"bridge": {"vlans", "stp"}, "bond": {"hash_policy", "lacp_rate"}, "vlan": set()}
+_COMMON_OPTIONS = {"name", "type", "mtu", "addresses", "dhcp", "gateway", "routes", "dns", "accept_ra", "ipv6", "networkd"}
+_REQUIRED_OPTIONS = {"bridge": {"ports"}, "bond": {"ports", "mode"}, "vlan": {"parent", "id"}, "nic": set()}
+_OTHER_OPTIONS = {"bridge": {"vlans", "stp"}, "bond": {"hash_policy", "lacp_rate", "primary"}, "vlan": set(), "nic": set()}
 _RESERVED_NAMES = re.compile(r"primary|lo|vnet.*|bx[nvau]\d+|blixard-.*|[.\d]+")
+# The role derives these settings from its own options, and checks the host against those options.
+DERIVED_SETTINGS = re.compile(
+    r"(Match|NetDev)\..*|Link\.(Name|NamePolicy|MTUBytes)|Network\.(Bridge|Bond|VLAN|PrimarySlave)"
+    r"|Bridge\.(STP|VLANFiltering)|Bond\.(Mode|TransmitHashPolicy|LACPTransmitRate)|VLAN\.Id"
+)
+
+Options = tuple[tuple[str, str], ...]
+Section = tuple[str, Options]
+
+
+class Setting(NamedTuple):
+    """A line in a file of systemd-networkd. `file` is the suffix: network, netdev or link."""
+
+    section: str
+    key: str
+    value: str
+    file: str = "network"
+
+
+# Makes networkd's DHCP client behave like the clients of ifupdown.
+DHCP_SETTINGS = (Setting("DHCPv4", "UseDomains", "yes"), Setting("DHCPv4", "UseHostname", "no"))
 
 
 class Refusal(Exception):
     """The host cannot be changed safely. The message names the cause and the remedy."""
 
 
-@dataclass(frozen=True)
+def family(address: str) -> int:
+    """Return the IP version of an address or a network."""
+    return 6 if ":" in address else 4
+
+
+@dataclass(frozen=True, order=True)
 class Route:
     to: str
     via: str
+    """Empty if the destination is directly on the link."""
+    options: Options = ()
+    """Further settings of networkd's section [Route]."""
 
     @classmethod
-    def parse(cls, to: str, via: str) -> Route:
-        gateway = ip_address(via)
-        return cls(DEFAULT_ROUTES[gateway.version] if to == "default" else str(ip_network(to)), str(gateway))
+    def parse(cls, to: str, via: str, options: Options = ()) -> Route:
+        network = DEFAULT_ROUTES[family(via)] if to == "default" else str(ip_network(to, strict=False))
+        is_direct = not via or ip_address(via).is_unspecified
+        return cls(network, "" if is_direct else str(ip_address(via)), options)
+
+    @property
+    def path(self) -> tuple[str, str]:
+        return self.to, self.via
 
     @property
     def is_default(self) -> bool:
@@ -49,10 +84,38 @@ class IpConfig:
     dns: tuple[str, ...] = ()
     domains: tuple[str, ...] = ()
     accept_ra: bool = False
+    link_local: bool = False
+    """Whether the device has an IPv6 link-local address."""
+    dhcp6: bool = False
+    address_options: tuple[tuple[str, Options], ...] = ()
+    """Further settings of networkd's section [Address], by address."""
+    settings: tuple[Setting, ...] = ()
+    """Further settings that move with the addresses."""
+    sections: tuple[Section, ...] = ()
+    """Repeatable sections that move with the addresses, such as routing rules."""
 
     @property
     def has_address(self) -> bool:
-        return bool(self.addresses) or self.dhcp
+        return bool(self.addresses) or self.dhcp or self.dhcp6
+
+
+@dataclass
+class Conversion:
+    """Collects what the host's files say about one device."""
+
+    ip: IpConfig = IpConfig()
+    device_settings: list[tuple[str, Setting]] = field(default_factory=list)
+    """Settings that stay with the named device. A bridge's stanza, for example, can configure its port."""
+    primary: str = ""
+    """The preferred port of the bond that the device is or belongs to."""
+    obstacles: list[str] = field(default_factory=list)
+
+    def update(self, **values: object) -> None:
+        self.ip = replace(self.ip, **values)
+
+    def add(self, name: str, *items: object) -> None:
+        """Append to a field of the IP configuration."""
+        self.update(**{name: (*getattr(self.ip, name), *items)})
 
 
 @dataclass(frozen=True)
@@ -67,6 +130,7 @@ class Device:
     mode: str | None = None
     hash_policy: str | None = None
     lacp_rate: str | None = None
+    primary: str | None = None
     vlans: tuple[str, ...] | None = None
     stp: bool | None = None
     mtu: int | None = None
@@ -76,6 +140,9 @@ class Device:
     routes: tuple[Route, ...] | None = None
     dns: tuple[str, ...] | None = None
     accept_ra: bool | None = None
+    ipv6: bool | None = None
+    networkd: tuple[tuple[str, Section], ...] = ()
+    """The sections that the inventory passes through, each with the suffix of its file."""
 
     @property
     def lower(self) -> tuple[str, ...]:
@@ -86,7 +153,8 @@ class Device:
 def parse_device(entry: dict) -> Device:
     """Convert an entry that has passed the role's argument specification."""
     name, kind = str(entry["name"]), entry["type"]
-    if not re.fullmatch(r"\w[\w.-]{0,14}", name, re.ASCII) or _RESERVED_NAMES.fullmatch(name):
+    is_reserved = _RESERVED_NAMES.fullmatch(name) and (name, kind) != (PRIMARY, "nic")
+    if not re.fullmatch(r"\w[\w.-]{0,14}", name, re.ASCII) or is_reserved:
         raise Refusal(f"the device name {name!r} is invalid or reserved: use up to 15 characters, as in br0")
     given = {key: value for key, value in entry.items() if value is not None}
     if extra := set(given) - _COMMON_OPTIONS - _REQUIRED_OPTIONS[kind] - _OTHER_OPTIONS[kind]:
@@ -99,6 +167,8 @@ def parse_device(entry: dict) -> Device:
             values[key] = _CONVERTERS.get(key, str)(value)
         except (TypeError, ValueError) as error:
             raise Refusal(f"{name}: correct the option {key}: {error}") from error
+    if kind == "nic" and "netdev" in dict(values.get("networkd", ())):
+        raise Refusal(f"{name}: a nic has no netdev file: remove netdev from the option networkd")
     return Device(**values)
 
 
@@ -122,6 +192,39 @@ def _vlan_range(text: str) -> str:
     return "-".join(map(str, sorted(_number(bound, 1, 4094) for bound in text.split("-", 1))))
 
 
+def format_value(value: object) -> str:
+    return ("yes" if value else "no") if isinstance(value, bool) else str(value)
+
+
+def _one_or_more(value: object) -> list:
+    return value if isinstance(value, list) else [value]
+
+
+def _passed_section(name: str, body: dict) -> Section:
+    options = [(key, value) for key, values in check_type_dict(body).items() for value in _one_or_more(values)]
+    for key, value in options:
+        # A backslash at the end would continue the line.
+        if not isinstance(value, (str, int, float)) or not re.fullmatch(r"\w+\.\w+=[ -~]*(?<!\\)", f"{name}.{key}={value}", re.ASCII):
+            raise ValueError(f"{key} in [{name}] must be one line of ASCII text")
+        if DERIVED_SETTINGS.fullmatch(f"{name}.{key}"):
+            raise ValueError(f"the role sets {key} in [{name}] from its other options")
+    return name, tuple((key, format_value(value)) for key, value in options)
+
+
+def _passed_files(value: dict) -> tuple[tuple[str, Section], ...]:
+    return tuple(
+        (file, _passed_section(name, body))
+        for file, sections in check_type_dict(value).items()
+        for name, bodies in check_type_dict(sections or {}).items()
+        for body in _one_or_more(bodies)
+    )
+
+
+def _route(entry: dict) -> Route:
+    # Unlike a host's files, the inventory must not have host bits in a destination, which are likely a typo.
+    return Route.parse(entry["to"] if entry["to"] == "default" else str(ip_network(entry["to"])), entry.get("via") or "")
+
+
 _CONVERTERS = {
     "ports": _words,
     "id": lambda value: _number(value, 1, 4094),
@@ -131,7 +234,9 @@ _CONVERTERS = {
     "addresses": lambda value: tuple(map(parse_address, _words(value))),
     "dhcp": check_type_bool,
     "gateway": lambda value: tuple(Route.parse("default", via) for via in _words(value)),
-    "routes": lambda value: tuple(Route.parse(route["to"], route["via"]) for route in value),
+    "routes": lambda value: tuple(map(_route, value)),
     "dns": lambda value: tuple(str(ip_address(server)) for server in _words(value)),
     "accept_ra": check_type_bool,
+    "ipv6": check_type_bool,
+    "networkd": _passed_files,
 }

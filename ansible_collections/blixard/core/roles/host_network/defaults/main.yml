@@ -3,3 +3,4 @@
 blixard_host_network: []
 blixard_host_network_timeout: 120
 blixard_host_network_peers: []
+blixard_host_network_compare: [addresses, routes, dns]

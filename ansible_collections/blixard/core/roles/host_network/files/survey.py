@@ -6,11 +6,15 @@
 
 from __future__ import annotations
 
+import array
+import fcntl
 import glob
 import json
 import os
 import re
 import shutil
+import socket
+import struct
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -18,6 +22,8 @@ from typing import Any
 STATE = Path("/var/lib/blixard-host-network")
 OTHER_MANAGERS = ("NetworkManager", "connman", "dhcpcd")
 CUSTOM_ID = "custom"
+IPV6_SYSCTLS = ("disable_ipv6", "accept_ra", "autoconf", "forwarding", "use_tempaddr", "addr_gen_mode")
+SIOCETHTOOL, ETHTOOL_GPERMADDR = 0x8946, 0x20
 
 
 def output(*command: str) -> str:
@@ -98,38 +104,82 @@ def dhcp_clients(links: list[dict[str, Any]], network_files: dict[str, str]) -> 
         if pids := sorted(pid for pid, arguments in commands.items() if name in arguments):
             arguments = commands[pids[0]]
             client_id = dhclient_id(arguments, iaid) if "dhclient" in arguments[0] else dhcpcd_id(link, iaid)
-            clients[name] = {"pids": pids, "id": client_id}
+            has_ipv6 = any("[ip6]" in commands[pid] for pid in pids)  # the process title of dhcpcd
+            handles_ra = has_ipv6 and not find(r"^\s*(noipv6rs)", read("/etc/dhcpcd.conf"))
+            clients[name] = {"pids": pids, "id": client_id, "handles_ra": handles_ra}
         elif name in network_files and (lease := read(f"/run/systemd/netif/leases/{link['ifindex']}")):
             clients[name] = {"pids": [], "id": find(r"^CLIENTID=(ff\w+)", lease)}
     return clients
 
 
+def permanent_mac(name: str) -> str:
+    """Return the address in the hardware, or "". `ip` omits the address both if it is in use and if there is none."""
+    request = array.array("B", struct.pack("II6x", ETHTOOL_GPERMADDR, 6))
+    try:
+        with socket.socket(type=socket.SOCK_DGRAM) as handle:
+            fcntl.ioctl(handle, SIOCETHTOOL, struct.pack("16sP16x", name.encode(), request.buffer_info()[0]))
+    except OSError:
+        return ""
+    return bytes(request[8:]).hex(":") if any(request[8:]) else ""
+
+
+def ipv6_sysctls(name: str) -> dict[str, int]:
+    values = {key: read(f"/proc/sys/net/ipv6/conf/{name}/{key}") for key in IPV6_SYSCTLS}
+    return {key: int(value) for key, value in values.items() if value} or {"disable_ipv6": 1}
+
+
+def link_files(links: list[dict[str, Any]]) -> dict[str, str]:
+    """Return the file that udev has applied to each NIC."""
+    nics = [link for link in links if "info_kind" not in link.get("linkinfo", {})]
+    paths = {nic["ifname"]: find(r"^E:ID_NET_LINK_FILE=(.+)", read(f"/run/udev/data/n{nic['ifindex']}")) for nic in nics}
+    return {name: path for name, path in paths.items() if path}
+
+
+def netdev_files() -> dict[str, str]:
+    """Return the file that defines each bridge, bond and VLAN device. The files of other kinds can contain keys."""
+    files: dict[str, str] = {}
+    for path in sorted(in_networkd_directories("*.netdev"), key=os.path.basename):
+        if find(r"^\s*Kind\s*=\s*(bridge|bond|vlan)\b", text := read(path)):
+            files.setdefault(find(r"^\s*Name\s*=\s*(\S+)", text), path)
+    return files
+
+
+def in_networkd_directories(pattern: str) -> list[str]:
+    return [path for root in ("/etc", "/run") for path in glob.glob(f"{root}/systemd/network/{pattern}")]
+
+
 def survey() -> dict[str, Any]:
     links = json.loads(output("ip", "-json", "-details", "address"))
+    for link in links:
+        link.update(permaddr=permanent_mac(link["ifname"]), ipv6_sysctls=ipv6_sysctls(link["ifname"]))
     units = output("systemctl", "show", "--property=ActiveState,UnitFileState", "systemd-networkd", *OTHER_MANAGERS)
     networkd, *others = (dict(re.findall(r"(\w+)=(.*)", unit)) for unit in units.split("\n\n"))
     managers = [name for name, unit in zip(OTHER_MANAGERS, others) if unit["ActiveState"] == "active"]
-    for name, pattern in (("netplan", "/etc/netplan/*.yaml"), ("ifupdown2", "/usr/share/ifupdown2/*.py")):
-        if glob.glob(pattern):
-            managers.append(name)
+    if glob.glob("/usr/share/ifupdown2/*.py"):
+        managers.append("ifupdown2")
     network_files = {}
     for link in links if networkd["ActiveState"] == "active" else ():
         if path := find(r"^NETWORK_FILE=(.+)", read(f"/run/systemd/netif/links/{link['ifindex']}")):
             network_files[link["ifname"]] = path
     networkd_paths = sorted(glob.glob("/etc/systemd/network/*.network") + glob.glob("/etc/systemd/network/*.netdev"))
-    paths = [path for path in networkd_paths if Path(path).name.startswith("00-blixard-")]
+    networkd_paths += glob.glob("/run/systemd/network/*-netplan-*.net*")
+    netdevs, nics = netdev_files(), link_files(links)
+    paths = [path for kind in ("network", "netdev", "link") for path in glob.glob(f"/etc/systemd/network/00-blixard-*.{kind}")]
+    paths += [*netdevs.values(), *nics.values()]
     paths += [*network_files.values(), "/etc/resolv.conf", "/etc/systemd/networkd.conf.d/blixard.conf"]
     return {
         "links": links,
-        "routes": [route for family in ("-4", "-6") for route in json.loads(output("ip", "-json", family, "route"))],
+        "routes": [route for family in ("-4", "-6") for route in json.loads(output("ip", "-json", family, "route", "show", "table", "all"))],
         "ssh_address": ssh_address(),
         "networkd": networkd,
         "other_managers": managers,
         "ifupdown_files": ifupdown_files(),
         "network_files": network_files,
+        "netdev_files": netdevs,
+        "link_files": nics,
         "networkd_paths": networkd_paths,
         "files": {path: read(path) for path in paths if Path(path).exists()},
-        "files_with_drop_ins": [p for p in paths if glob.glob(f"/etc/systemd/network/{Path(p).name}.d/*.conf")],
+        "files_with_drop_ins": [p for p in paths if in_networkd_directories(f"{Path(p).name}.d/*.conf")],
         "resolv_conf_target": os.path.realpath("/etc/resolv.conf"),
         "dhcp_clients": dhcp_clients(links, network_files),
         "is_busy": (STATE / "pending.json").exists() or (STATE / "disarmed").exists(),

@@ -32,6 +32,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+sys.dont_write_bytecode = True  # a power loss could leave a damaged cache, and so prevent the recovery
+
+import blixard_host_network_state as ip_state
+
 NAME = "blixard-host-network"
 STATE = Path("/var/lib", NAME)
 PENDING, LAST, DISARMED = STATE / "pending.json", STATE / "last.json", STATE / "disarmed"
@@ -41,6 +45,7 @@ NETWORKD = ("systemd-networkd.socket", "systemd-networkd.service")
 POLL_SECONDS = 1
 PROBE_SECONDS = 2
 ARM_SECONDS = 90
+CONFIGURE_SECONDS = 20
 
 Json = dict[str, Any]
 
@@ -66,7 +71,7 @@ def fsync(path: Path) -> None:
 
 def write(path: Path, text: str | None, *, is_link: bool = False) -> None:
     """Replace a file atomically and durably. None deletes the file."""
-    path.parent.mkdir(exist_ok=True)
+    path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)
     if text is None:
@@ -116,6 +121,9 @@ def settings_of(link: Json) -> Json:
 
 
 def responds(peer: str) -> bool:
+    if peer.startswith("fe80:") and "%" not in peer:  # the kernel would choose any device, such as that of a guest
+        devices = {route["dev"] for route in ip_state.read_state()["routes"] if route["gateway"] == peer}
+        return any(responds(f"{peer}%{device}") for device in devices)
     try:
         socket.create_connection((peer, 22), PROBE_SECONDS).close()
     except ConnectionRefusedError:
@@ -161,7 +169,28 @@ def find_problem(change: Json) -> str:
             return f"the router {router} did not answer on {name}"
     if change["is_node"] and not run("blixard", "cluster", "ha", "status", check=False):
         return "the node no longer reached its cluster"
-    return ""
+    return find_difference(change)
+
+
+def find_difference(change: Json) -> str:
+    found = ip_state.differences(change["old_state"], ip_state.read_state(), change)
+    if not found:
+        return ""
+    return (
+        f"the host {', '.join(found[:10])}{' and more' if found[10:] else ''}, which the inventory did not ask for. "
+        "Describe the intended state in blixard_host_network, or shorten blixard_host_network_compare"
+    )
+
+
+def restore_addresses_and_routes(wanted: Json, *, uses_networkd: bool) -> None:
+    """Add what a device has lost because it was recreated, became a port, or was cleaned up by networkd."""
+    without_carrier = {name for name, link in read_links().items() if "NO-CARRIER" in link["flags"] and not settings_of(link)}
+    devices = {entry["dev"] for entry in wanted["addresses"] + wanted["routes"]} - without_carrier
+    if devices and uses_networkd:
+        options = [f"--timeout={CONFIGURE_SECONDS}", *(f"--interface={name}:off" for name in devices)]
+        run("/lib/systemd/systemd-networkd-wait-online", *options, check=False)
+    for arguments in ip_state.restore_commands(ip_state.read_state(), wanted):
+        run("ip", *arguments, check=False)
 
 
 def ha(command: str) -> Json:
@@ -187,17 +216,22 @@ def arm() -> None:
             write(DISARMED, None)
 
 
-def reset_devices(names: list[str], deleted: list[str], targets: dict[str, Json], *, check: bool) -> None:
+def reset_devices(change: Json, deleted: list[str], targets: dict[str, Json], *, check: bool) -> None:
     """Undo what networkd and ifupdown leave in place when their files change."""
     for name in deleted:
         run("ip", "link", "delete", "dev", name, check=False)  # a VLAN disappears with its parent
+    state = ip_state.read_state()
     for name, link in read_links().items():
-        if name not in names:
+        if name not in change["devices"]:
             continue
         target = targets.get(name, {})
-        run("ip", "address", "flush", "dev", name, "scope", "global", check=check)
-        for protocol in ("boot", "static", "ra"):
-            run("ip", "-6", "route", "flush", "dev", name, "protocol", protocol, check=False)  # IPv6 may be disabled
+        # An address that stays is not removed, because the routes of other programs would disappear with it.
+        for arguments in ip_state.removal_commands(state, name, change["owned"], target.get("addresses", ())):
+            run("ip", *arguments, check=False)  # one removal can imply another, and IPv6 may be disabled
+        if target.get("master"):
+            run("ip", "address", "flush", "dev", name, "scope", "global", check=check)
+            for route in ip_state.static_part(state, [name])["routes"]:
+                run("ip", *ip_state.route_command("delete", route), check=False)
         if link.get("master") not in (None, target.get("master")):
             run("ip", "link", "set", "dev", name, "nomaster", check=check)
         for key in ("vlan_filtering", "stp_state"):
@@ -222,7 +256,8 @@ def release_from_ifupdown(change: Json) -> None:
 
 def ipv6_settings(names: list[str]) -> dict[str, str]:
     """Return the sysctls that networkd changes and ifupdown does not reset."""
-    paths = (Path("/proc/sys/net/ipv6/conf", name, key) for name in names for key in ("accept_ra", "addr_gen_mode"))
+    keys = ("disable_ipv6", "accept_ra", "use_tempaddr", "addr_gen_mode")
+    paths = (Path("/proc/sys/net/ipv6/conf", name, key) for name in names for key in keys)
     return {str(path): path.read_text() for path in paths if path.exists()}
 
 
@@ -235,7 +270,7 @@ def start() -> None:
             write(UNITS / f"{NAME}-{purpose}.service", text + "\n")
         run("systemctl", "enable", f"{NAME}-recover", f"{NAME}-arm")
         program = Path(__file__)
-        for path in (program, STATE, *UNITS.glob(f"*.wants/{NAME}-*")):
+        for path in (program, Path(ip_state.__file__), STATE, *UNITS.glob(f"*.wants/{NAME}-*")):
             fsync(path)
             fsync(path.parent)
         update(change, phase="preparing", problem="the change was interrupted")
@@ -274,15 +309,17 @@ def apply() -> None:
             old_symlinks={str(path): os.readlink(path) for path in paths if path.is_symlink()},
             old_links={name: {**link, **settings_of(link)} for name, link in links.items()},
             old_sysctls=ipv6_settings(change["devices"]),
+            old_state=ip_state.read_state(),
         )
         signal.alarm(change["timeout"])  # terminates this process, even if a step hangs
         for path in paths:
             write(path, change["files"][str(path)])
         run("systemctl", "stop", *NETWORKD)
         release_from_ifupdown(change)
-        targets = {name: {**state["link"], **state["settings"]} for name, state in change["expected"].items()}
-        reset_devices(change["devices"], change["deleted"], targets, check=True)
+        targets = {name: {**state, **state["link"], **state["settings"]} for name, state in change["expected"].items()}
+        reset_devices(change, change["deleted"], targets, check=True)
         run("systemctl", "start", "systemd-networkd")
+        restore_addresses_and_routes(ip_state.foreign_part(change["old_state"], change), uses_networkd=True)
         while problem := find_problem(change):
             if problem != change["problem"]:
                 update(change, problem=problem)
@@ -294,8 +331,19 @@ def apply() -> None:
     signal.pause()
 
 
+def roll_back_late_difference(change_id: str) -> None:
+    """Compare once more, because a router advertisement can arrive after the host's own checks."""
+    with locked():
+        change = load(PENDING)
+        if change.get("id") != change_id or change["phase"] != "applied" or not (problem := find_difference(change)):
+            return
+        update(change, phase="applying", problem=problem)
+    run("systemctl", "stop", NAME, check=False)
+
+
 def confirm(change_id: str) -> None:
     wait_for_result()
+    roll_back_late_difference(change_id)
     with locked():
         change = load(PENDING)
         if change.get("id") == change_id and change["phase"] == "applied":
@@ -338,7 +386,12 @@ def restore_devices(change: Json) -> None:
     run("systemctl", "stop", *NETWORKD, check=False)
     release_from_ifupdown(change)
     created = [name for name in change["devices"] if name not in old]
-    reset_devices(change["devices"], created + change["deleted"], old, check=False)
+    wanted = ip_state.static_part(change["old_state"], change["successors"])
+    # A floating address that its program has removed in the meantime may now belong to another host.
+    valid = {address["cidr"] for address in ip_state.read_state()["addresses"]}.union(change["owned"]["addresses"])
+    wanted["addresses"] = [a for a in wanted["addresses"] if a["cidr"] in valid or a["dev"] in change["deleted"]]
+    targets = {name: {**old[name], "addresses": [a["cidr"] for a in wanted["addresses"] if a["dev"] == name]} for name in old}
+    reset_devices(change, created + change["deleted"], targets, check=False)
     for path, value in change["old_sysctls"].items():
         with suppress(OSError):
             Path(path).write_text(value)
@@ -351,6 +404,7 @@ def restore_devices(change: Json) -> None:
         if "UP" in old.get(name.split(":")[0], {}).get("flags", ()):
             # The scope lets a DHCP client outlive this unit.
             subprocess.run(["systemd-run", "--quiet", "--scope", "ifup", "--ignore-errors", name], check=False)
+    restore_addresses_and_routes(wanted, uses_networkd=change["networkd"]["ActiveState"] == "active")
 
 
 def roll_back(*, at_boot: bool = False) -> None:

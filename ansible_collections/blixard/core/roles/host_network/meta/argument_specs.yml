@@ -18,14 +18,14 @@ argument_specs:
         default: []
         options:
           name:
-            description: The name of the device.
+            description: The name of the device. A NIC can also be V(primary).
             type: str
             required: true
           type:
-            description: The type of the device.
+            description: The type of the device. A NIC needs an entry only for options of its own.
             type: str
             required: true
-            choices: [bridge, bond, vlan]
+            choices: [bridge, bond, vlan, nic]
           ports:
             description: The ports of a bridge or bond. V(primary) is the NIC through which Ansible reaches the host.
             type: list
@@ -49,6 +49,10 @@ argument_specs:
             description: How often the switch sends LACP packets to a bond with the mode V(802.3ad).
             type: str
             choices: [slow, fast]
+          primary:
+            description: The port that a bond with the mode V(active-backup) prefers. An empty string means none.
+            type: str
+            version_added: 0.18.0
           parent:
             description: The device that carries a VLAN, or V(primary).
             type: str
@@ -68,8 +72,12 @@ argument_specs:
           accept_ra:
             description: Whether the device accepts IPv6 router advertisements.
             type: bool
+          ipv6:
+            description: Whether the device has IPv6. V(false) also removes its link-local address.
+            type: bool
+            version_added: 0.18.0
           gateway:
-            description: The default gateway, or one for IPv4 and one for IPv6.
+            description: The default gateway, or one for IPv4 and one for IPv6. A family that is omitted is kept.
             type: list
             elements: str
           routes:
@@ -82,13 +90,35 @@ argument_specs:
                 type: str
                 required: true
               via:
-                description: The address of the router.
+                description: The address of the router. Omit it for a destination that is directly on the link.
                 type: str
-                required: true
           dns:
             description: The addresses of the DNS servers.
             type: list
             elements: str
+          networkd:
+            description:
+              - Further settings for the device's files, by section and key. A list repeats a section or a key.
+              - Unlike other options, a setting is removed from the file when it is omitted.
+            type: dict
+            version_added: 0.18.0
+            options:
+              network:
+                description: Sections of C(systemd.network).
+                type: dict
+              netdev:
+                description: Sections of C(systemd.netdev).
+                type: dict
+              link:
+                description: Sections of C(systemd.link). They apply at the next boot, which no rollback protects.
+                type: dict
+      blixard_host_network_compare:
+        description: What must be the same before and after a change, unless the inventory asks for the difference.
+        type: list
+        elements: str
+        choices: [addresses, routes, dns]
+        default: [addresses, routes, dns]
+        version_added: 0.18.0
       blixard_host_network_timeout:
         description: Seconds after which a host rolls back a change that is not confirmed. At least 10.
         type: int

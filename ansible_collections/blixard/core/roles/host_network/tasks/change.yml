@@ -1,11 +1,16 @@
 ---
 - name: Install the rollback program
   ansible.builtin.copy:
-    src: transaction.py
-    dest: /usr/local/lib/blixard-host-network.py
+    src: "{{ item.key }}"
+    dest: /usr/local/lib/{{ item.value }}
     owner: root
     group: root
     mode: "0644"
+  loop:
+    - {key: blixard_host_network_state.py, value: blixard_host_network_state.py}
+    - {key: transaction.py, value: blixard-host-network.py}
+  loop_control:
+    label: "{{ item.value }}"
   diff: false
 
 # The change can break or stall this connection. The confirmation reports the outcome in every case.
@@ -14,7 +19,8 @@
     argv: [/usr/bin/python3, /usr/local/lib/blixard-host-network.py, start]
     stdin: >-
       {{ dict(blixard_host_network_plan.change, id=blixard_host_network_change_id, units=blixard_rollback_units,
-              timeout=blixard_host_network_timeout | int, peers=blixard_peer_names.replace(',', ' ').split())
+              timeout=blixard_host_network_timeout | int, peers=blixard_peer_names.replace(',', ' ').split(),
+              compare=([blixard_host_network_compare] | flatten | join(' ')).replace(',', ' ').split())
          | to_json }}
   vars:
     blixard_rollback_units:

@@ -1,0 +1,71 @@
+# Copyright (c) Blixard contributors
+# GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
+# SPDX-License-Identifier: GPL-3.0-or-later
+
+"""Converts the route and ethtool commands of /etc/network/interfaces. Raises ValueError for other commands."""
+
+from __future__ import annotations
+
+import re
+
+from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model import DEFAULT_ROUTES, Route, Setting
+
+UNSUPPORTED = "the role cannot convert it for systemd-networkd"
+_IPV6_FLAG = re.compile(r" (-6|(-f|-family|-A) inet6)(?= )")
+_IGNORED_WORDS = re.compile(r" (-4|(-f|-family|-A) inet|-net|-host|to|onlink|scope link|proto static)(?= |$)")
+_ROUTE = re.compile(r"(?:ip r|ip ro|ip route|route) (add|replace|del|delete) (\S+)(.*)")
+_ROUTE_OPTIONS = {"metric": "Metric", "src": "PreferredSource", "mtu": "MTUBytes"}
+_OFFLOADS = {
+    "rx": ("ReceiveChecksumOffload",),
+    "tx": ("TransmitChecksumOffload",),
+    "tso": ("TCPSegmentationOffload", "TCP6SegmentationOffload"),
+    "gso": ("GenericSegmentationOffload",),
+    "gro": ("GenericReceiveOffload",),
+    "lro": ("LargeReceiveOffload",),
+    "rxvlan": ("ReceiveVLANCTAGHardwareAcceleration",),
+    "txvlan": ("TransmitVLANCTAGHardwareAcceleration",),
+    "rx-vlan-filter": ("ReceiveVLANCTAGFilter",),
+    "ntuple": ("NTupleFilter",),
+}
+_RINGS = {"rx": ("RxBufferSize",), "tx": ("TxBufferSize",)}
+_ETHTOOL_MODES = {"-K": _OFFLOADS, "--offload": _OFFLOADS, "--features": _OFFLOADS, "-G": _RINGS, "--set-ring": _RINGS}
+
+
+def split(line: str, device: str) -> list[str]:
+    """Return the commands of a line, without the programs' directories and without error suppression."""
+    line = re.sub(r'"?\$(IFACE\b|\{IFACE\})"?', device, line)
+    line = re.sub(r" ?(\|\| ?(/bin/)?true|2> ?/dev/null)", "", line)
+    return [re.sub(r"^(/usr)?/s?bin/", "", command.strip()) for command in re.split(r";|&&", line) if command.strip()]
+
+
+def route(command: str, device: str) -> tuple[Route, bool]:
+    """Return the route of an `ip route` or `route` command, and whether the command adds the route."""
+    match = _ROUTE.fullmatch(_IGNORED_WORDS.sub("", _IPV6_FLAG.sub("", command)))
+    if not match:
+        raise ValueError(UNSUPPORTED)
+    verb, to, words = match[1], match[2], match[3].split()
+    if len(words) % 2:  # `route` accepts the device without a keyword
+        words.insert(-1, "dev")
+    values = dict(zip(words[::2], words[1::2]))
+    via = values.pop("via", "") or values.pop("gw", "")
+    if "netmask" in values:
+        to += "/" + values.pop("netmask")
+    if to == "default" and _IPV6_FLAG.search(command):
+        to = DEFAULT_ROUTES[6]
+    if values.pop("dev", device) != device or values.keys() - _ROUTE_OPTIONS.keys() or "$" in command:
+        raise ValueError(UNSUPPORTED)
+    options = tuple((_ROUTE_OPTIONS[key], value) for key, value in values.items())
+    return Route.parse(to, via, options), not verb.startswith("del")
+
+
+def ethtool(command: str) -> list[tuple[str, Setting]]:
+    """Return the settings that replace an ethtool command, each with its device."""
+    match = re.fullmatch(r"ethtool (\S+) (\S+)((?: \S+ (?:on|off|\d+))+)", command)
+    if not match or match[1] not in _ETHTOOL_MODES:
+        raise ValueError(UNSUPPORTED)
+    keys, words = _ETHTOOL_MODES[match[1]], match[3].split()
+    if unknown := set(words[::2]) - set(keys):
+        raise ValueError(f"the role cannot convert ethtool's setting {min(unknown)}")
+    return [
+        (match[2], Setting("Link", key, value, "link")) for name, value in zip(words[::2], words[1::2]) for key in keys[name]
+    ]

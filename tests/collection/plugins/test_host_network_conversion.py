@@ -1,0 +1,201 @@
+"""How the role host_network converts the configurations that hosts commonly have."""
+
+from __future__ import annotations
+
+import pytest
+
+from ansible_collections.blixard.core.plugins.plugin_utils._host_network_plan import plan
+from tests.collection.plugins.host_surveys import (
+    ADDRESS,
+    BOND,
+    BRIDGE,
+    INTERFACES,
+    PREFIX,
+    STATIC,
+    VLAN,
+    Json,
+    bridged_host,
+    change,
+    link,
+    survey,
+)
+
+STATIC6 = STATIC + "iface eno1 inet6 static\naddress 2001:db8::11/64\n"
+ADDRESS6 = {"local": "2001:db8::11", "prefixlen": 64, "scope": "global"}
+RUNNING = {"ActiveState": "active", "UnitFileState": "enabled"}
+BONDED = ({**BOND, "mode": "active-backup"}, {**BRIDGE, "ports": ["bond0"]})
+
+
+def ifupdown_host(text: str, **sysctls: int) -> Json:
+    addresses = [ADDRESS, ADDRESS6] if "inet6" in text else [ADDRESS]
+    return survey(
+        text, links=[link("eno1", addr_info=addresses, ipv6_sysctls=sysctls), link("eno2")]
+    )
+
+
+def netplan_host(network: str, link_file: str = "") -> Json:
+    stem = "/run/systemd/network/10-netplan-eno1"
+    return survey(
+        "",
+        networkd={**RUNNING, "UnitFileState": "enabled-runtime"},
+        routes=[],
+        network_files={"eno1": f"{stem}.network"},
+        link_files={"eno1": f"{stem}.link"},
+        files={
+            f"{stem}.network": f"[Match]\nName=eno1\n[Network]\n{network}",
+            f"{stem}.link": link_file,
+        },
+    )
+
+
+def converted(host: Json, *devices: Json) -> dict[str, str]:
+    """Return the role's files, each as one line. Also checks that a second run keeps the files."""
+    files = change(host, *devices)["files"]
+    stanzas = {path: files.get(path, text) for path, text in host["ifupdown_files"].items()}
+    again = {**host, "files": host["files"] | files, "ifupdown_files": stanzas, "networkd": RUNNING}
+    assert not change({**again, "routes": []}, *devices)["files"]
+    return {path.removeprefix(PREFIX): " ".join(text.split()) for path, text in files.items()}
+
+
+@pytest.mark.parametrize(
+    ("lines", "expected"),
+    [
+        (
+            "up route add -net 192.0.2.0 netmask 255.255.255.0 gw 192.0.2.1 eno1",
+            "Address=192.0.2.11/24 RouteMetric=1",
+        ),
+        ("up route add -host 10.0.0.1 dev $IFACE", "Destination=10.0.0.1/32 ["),
+        ("up ip route add 10.0.0.0/8 dev eno1 metric 5", "Destination=10.0.0.0/8 Metric=5"),
+        ("post-up route add -A inet6 default gw fe80::1 || true", "=::/0 Gateway=fe80::1"),
+        ("up sleep 5; /sbin/ip -family inet6 route add 2001:db8:1::f dev eno1", "1::f/128"),
+        ("gateway fe80::1\nmetric 9", "Gateway=fe80::1 GatewayOnLink=yes Metric=9"),
+        ("gateway fe80::1\nautoconf 0", "IPv6AcceptRA=no"),
+        ("", "IPv6AcceptRA=yes"),
+        ("", "UseAutonomousPrefix=no"),
+        ("dad-attempts 0", "IPv6DuplicateAddressDetection=0"),
+    ],
+)
+def test_lines_of_providers_are_converted(lines: str, expected: str) -> None:
+    assert expected in converted(ifupdown_host(STATIC6 + lines), BRIDGE)["br0.network"] + " ["
+
+
+def test_point_to_point_address_keeps_its_peer() -> None:
+    host = survey(STATIC + "pointopoint 192.0.2.1")
+    host["links"][0]["addr_info"] = [{**ADDRESS, "prefixlen": 32}]
+    assert "192.0.2.11/32 Peer=192.0.2.1/32" in converted(host, BRIDGE)["br0.network"]
+
+
+@pytest.mark.parametrize(
+    ("sysctls", "expected"),
+    [
+        ({"disable_ipv6": 1}, "LinkLocalAddressing=no IPv6AcceptRA=no"),
+        ({"accept_ra": 0}, "LinkLocalAddressing=ipv6 IPv6AcceptRA=no"),
+        ({"accept_ra": 1, "forwarding": 1}, "IPv6AcceptRA=no"),
+        ({"accept_ra": 2, "forwarding": 1}, "IPv6AcceptRA=yes"),
+    ],
+)
+def test_sysctls_decide_about_ipv6(sysctls: dict[str, int], expected: str) -> None:
+    assert expected in converted(ifupdown_host(STATIC, **sysctls), BRIDGE)["br0.network"]
+
+
+def test_autoconfigured_address_without_an_end_is_no_obstacle() -> None:
+    host = survey()
+    host["links"][0]["addr_info"].append({**ADDRESS6, "mngtmpaddr": True, "noprefixroute": True})
+    assert "2001:db8" not in converted(host, BRIDGE)["br0.network"]
+
+
+def test_new_device_has_ipv6_only_if_the_host_has() -> None:
+    vlan = {**VLAN, "addresses": "10.0.0.1/24"}
+    for text, value in ((STATIC, "no"), (STATIC6, "ipv6")):
+        files = converted(ifupdown_host(text), BRIDGE, vlan)
+        assert f"LinkLocalAddressing={value}" in files["br0.20.network"]
+
+
+def test_gateway_replaces_only_its_own_family() -> None:
+    host = ifupdown_host(STATIC6 + "gateway fe80::1")
+    text = converted(host, {**BRIDGE, "gateway": "192.0.2.2"})["br0.network"]
+    assert [word for word in text.split() if word.startswith("Gateway=")] == [
+        "Gateway=192.0.2.2",
+        "Gateway=fe80::1",
+    ]
+    assert "::" not in converted(host, {**BRIDGE, "ipv6": False})["br0.network"]
+
+
+def test_ipv4_gateway_does_not_excuse_the_loss_of_the_ipv6_gateway() -> None:
+    host = ifupdown_host(STATIC6 + "gateway fe80::1")
+    host["routes"].append({"dst": "default", "gateway": "fe80::1", "dev": "eno1"})
+    vlan = {**VLAN, "addresses": "192.0.2.11/24,2001:db8::11/64", "gateway": "192.0.2.1"}
+    assert "set gateway to fe80::1" in plan(host, [{**BRIDGE, "addresses": []}, vlan])["refusal"]
+
+
+def test_nic_keeps_its_name_offloads_and_mac_address() -> None:
+    host = survey(STATIC + "hwaddress ether 52:54:00:00:00:01\npre-up ethtool -K $IFACE tso off")
+    host["links"][0]["permaddr"] = "02:00:00:00:00:aa"
+    files = converted(host, BRIDGE)
+    assert "PermanentMACAddress=02:00:00:00:00:aa Type=ether [Link] Name=eno1" in files["eno1.link"]
+    assert "TCP6SegmentationOffload=off TCPSegmentationOffload=off" in files["eno1.link"]
+    for name in ("eno1.network", "br0.netdev"):
+        assert "MACAddress=52:54:00:00:00:01" in files[name]
+    host["links"][1]["permaddr"] = "02:00:00:00:00:aa"
+    assert "no unique permanent MAC address" in plan(host, [BRIDGE])["refusal"]
+
+
+def test_bond_keeps_its_primary_and_delays_unless_the_inventory_differs() -> None:
+    host = survey(
+        STATIC
+        + "iface eno2 inet manual\nbond-master bond0\nbond_primary eno2 eno1\nbond-updelay 200"
+    )
+    files = converted(host, *BONDED)
+    assert "UpDelaySec=200ms" in files["bond0.netdev"]
+    assert [name for name in files if "PrimarySlave=yes" in files[name]] == ["eno2.network"]
+    files = converted(host, {**BONDED[0], "primary": "primary"}, BONDED[1])
+    assert [name for name in files if "PrimarySlave=yes" in files[name]] == ["eno1.network"]
+
+
+def test_cloud_init_stops_writing_the_stanzas_that_were_taken_over() -> None:
+    files = converted(survey(ifupdown_files={f"{INTERFACES}.d/50-cloud-init": STATIC}), BRIDGE)
+    assert "network: {config: disabled}" in files["/etc/cloud/cloud.cfg.d/99-blixard-network.cfg"]
+
+
+def test_settings_of_netplan_move_to_the_bridge() -> None:
+    network = """DHCP=yes\nLinkLocalAddressing=ipv6\nAddress=192.0.2.11/24\nDNS=192.0.2.53
+[Route]\nDestination=0.0.0.0/0\nGateway=198.51.100.1\nGatewayOnLink=true\nTable=7
+[RoutingPolicyRule]\nFrom=192.0.2.11\nTable=7\n[DHCP]\nRouteMetric=100\nUseMTU=true"""
+    files = converted(netplan_host(network, "[Link]\nName=eno1\nWakeOnLan=magic"), BRIDGE)
+    for text in (
+        "DHCP=yes DNS=192.0.2.53",
+        "GatewayOnLink=yes Table=7",
+        "[RoutingPolicyRule] From=192.0.2.11 Table=7",
+        "RouteMetric=100 [IPv6AcceptRA] RouteMetric=100",
+    ):
+        assert text in files["br0.network"]
+    assert files["eno1.link"].endswith("[Link] Name=eno1 WakeOnLan=magic")
+
+
+def test_passed_settings_end_when_they_leave_the_inventory() -> None:
+    routes = [{"Destination": f"10.{number}.0.0/16", "Gateway": "192.0.2.1"} for number in (1, 2)]
+    bridge = {**BRIDGE, "networkd": {"network": {"Route": routes, "Network": {"NTP": ["a", "b"]}}}}
+    nic = {
+        "name": "primary",
+        "type": "nic",
+        "networkd": {"link": {"Link": {"RxFlowControl": False}}},
+    }
+    files = converted(survey(), bridge, nic)
+    assert files["br0.network"].endswith("10.2.0.0/16 Gateway=192.0.2.1 [Network] NTP=a NTP=b")
+    assert files["eno1.link"].endswith("RxFlowControl=no")
+
+    host = bridged_host()
+    host["files"] |= change(host, bridge, nic)["files"]
+    removal = change(host, BRIDGE)
+    assert host["files"] | removal["files"] == bridged_host()["files"]
+    assert ["10.1.0.0/16", "192.0.2.1"] in removal["owned"]["routes"]
+
+
+def test_refusal_lists_all_obstacles() -> None:
+    host = survey(STATIC + "up /root/firewall secret\nwpa-ssid office")
+    host["links"][0]["addr_info"] = [ADDRESS, {**ADDRESS, "local": "192.0.2.7"}]
+    host["links"].append(link("eno1.5", "vlan", link="eno1"))
+    refusal = plan(host, [BRIDGE])["refusal"]
+    for text in ("(/root/firewall)", "wpa-ssid", "192.0.2.7/24", "eno1.5", "blixard_networks"):
+        assert text in refusal
+    assert refusal.count("\n- ") == 4
