@@ -87,5 +87,6 @@ UNOWNED = (
     "forgotten_age_ms", "image_rules", "placement_rules", "balancing", "offsite_copies",
     "ha_disarmed", "last_network_number", "vm_retention_seconds", "maintenance_lock",
     "restore_pause", "restore_unacknowledged_by", "incarnation", "history_gaps", "backup_position",
+    "catch_up", "record_origins",
 )  # fmt: skip
 """The fields that hold no record of a tenant."""
