@@ -18,9 +18,9 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
 from blixard.state.images import boot_traces
+from blixard.state.images.former_images import kept_images
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
-from blixard.state.replication import former_roots
 
 
 def check_importing_proposer(
@@ -152,7 +152,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
 
 
 def _check_no_old_disk(state: ClusterState, image: ImageRecord) -> None:
-    users = [disk for disk, key, _ in former_roots.kept_images(state) if key == image.key]
+    users = [disk for disk, key, _ in kept_images(state) if key == image.key]
     if disk := min(users, key=lambda disk: disk.id, default=None):
         message = f"the content of image {image.key} is in use"
         if image.owner in {disk.owner, SHARED}:

@@ -21,10 +21,10 @@ from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
+from blixard.state.images.former_images import kept_images
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 from blixard.state.pools.failover import vms_covered_by
-from blixard.state.replication import former_roots
 
 RuleResult = tuple[ClusterState, str]
 
@@ -94,7 +94,7 @@ def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
 
 def _former_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
     """Map the SHA-256 of each image that an old disk on the node keeps to that disk's VM."""
-    kept = former_roots.kept_images(state)
+    kept = kept_images(state)
     users = sorted((sha256, disk.vm) for disk, _, sha256 in kept if disk.node == node)
     return {sha256: state.vms[uuid] for sha256, uuid in users}
 

@@ -6,8 +6,6 @@ docs/development/decisions/173-rebuild.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -52,13 +50,6 @@ def with_root_only(before: ClusterState, after: ClusterState) -> ClusterState:
             origin = replace(disk.origin, pools=pools, is_root_only=True)
             table = table.insert(disk.id, replace(disk, origin=origin))
     return replace(after, old_disks=table)
-
-
-def kept_images(state: ClusterState) -> Iterator[tuple[OldDiskRecord, str, str]]:
-    """Yield each old disk that keeps a former image of its VM, with the image's key and SHA-256."""
-    for disk in state.old_disks.values():
-        if disk.origin and disk.origin.image and disk.origin.image.key and disk.vm in state.vms:
-            yield disk, disk.origin.image.key, disk.origin.image_sha256
 
 
 def volumes_blocker(vm: VmRecord, old_disk: OldDiskRecord) -> str:
