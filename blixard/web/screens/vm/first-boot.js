@@ -31,7 +31,7 @@ function useGeneratedUserData(request) {
  * Returns the section, the user-data, and the account for the equivalents. The user-data is undefined while it is
  * being generated, and if the input is invalid.
  * @param {string} name The VM's name.
- * @param {Schema<"NicSpec">[]} [nics]
+ * @param {{network?: string}[]} [nics]
  */
 export function useFirstBoot(name, nics) {
   const [mode, setMode] = useState("account");
