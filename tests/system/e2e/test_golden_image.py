@@ -96,7 +96,9 @@ def test_a_server_keeps_its_address_and_data_through_a_rebuild(tmp_path: Path) -
             f"mount {VOLUME} /mnt; cat /etc/golden-version /mnt/data; echo second >/mnt/data\n"
             f"umount /mnt; hostname; {IDENTITY}"
         ).splitlines()
-        assert rebuilt[:3] == ["2", "first", "app1"] and not {*rebuilt} & {*identity.splitlines()}
+        assert rebuilt[:3] == ["2", "first", "app1"]
+        # The host key is new. systemd derives the machine ID from the VM's UUID, which stays.
+        assert {*rebuilt} & {*identity.splitlines()} == {client.vm("app1").uuid.replace("-", "")}
 
         (former,) = client.old_disks("app1")
         site.task(server | {"image": "golden:2", "state": "stopped", "wait_for": []})
