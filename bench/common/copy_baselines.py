@@ -68,6 +68,19 @@ def rsync(home: Path) -> Iterator[Copy]:
 
 
 @contextmanager
+def rsync_with_sha256(home: Path) -> Iterator[Copy]:
+    """Yield a function that copies like `rsync`, and then computes the SHA-256 of the copy."""
+    with rsync(home) as copy:
+
+        def copy_and_hash(source: Path, target: Path) -> None:
+            copy(source, target)
+            # Unlike some builds of sha256sum, OpenSSL uses the CPU's SHA instructions.
+            subprocess.run(["openssl", "dgst", "-sha256", target], check=True, capture_output=True)
+
+        yield copy_and_hash
+
+
+@contextmanager
 def scp(home: Path, address: str = LOOPBACK) -> Iterator[Copy]:
     """Yield a function that copies with `scp` from an sshd that listens on `address`."""
     with _ssh(home, address) as (options, login):

@@ -31,7 +31,7 @@ def usage(pid: int) -> Usage:
         processes=len(pids),
         rss_mib=sum(rollup["Rss"] for rollup in rollups) / KIB_PER_MIB,
         pss_mib=sum(rollup["Pss"] for rollup in rollups) / KIB_PER_MIB,
-        cpu_seconds=sum(_cpu_seconds(member) for member in pids),
+        cpu_seconds=sum(own_cpu_seconds(member) for member in pids),
     )
 
 
@@ -40,7 +40,8 @@ def tree(pid: int) -> list[int]:
     found = [pid]
     for parent in found:  # the list grows during iteration
         for children in Path(f"/proc/{parent}/task").glob("*/children"):
-            found += map(int, children.read_text().split())
+            with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+                found += map(int, children.read_text().split())
     return found
 
 
@@ -50,16 +51,17 @@ def _rollup(pid: int) -> dict[str, int]:
     return {line.split(":")[0]: int(line.split()[1]) for line in lines}
 
 
-def _cpu_seconds(pid: int) -> float:
+def own_cpu_seconds(pid: int) -> float:
+    """Return the CPU seconds of a process without its descendants."""
     # The second field, the name, may itself hold spaces and parentheses.
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def total_cpu_seconds() -> float:
-    """Return the CPU seconds of this process and its descendants, including those that ended."""
+def total_cpu_seconds(root: int | None = None) -> float:
+    """Return the CPU seconds of `root` or this process, with its running and ended children."""
     ticks = 0
-    for pid in tree(os.getpid()):
+    for pid in tree(root or os.getpid()):
         # The time of a process that has just ended is added to its parent's.
         with suppress(FileNotFoundError, ProcessLookupError):
             fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()

@@ -13,7 +13,8 @@ consistently while the guest writes. Finally the last backup is restored and com
 Each round also backs up the same changes to an encrypted store, and the two stores take turns to
 go first. Full backups into emptied stores are then compared in the same way.
 
-That is the case ``incremental``. `backup_aged` and `backup_large` describe the other cases.
+That is the case ``incremental``. `backup_aged`, `backup_large` and `backup_parallel` describe the
+other cases.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.data_protection import backup_aged, backup_large
+from bench.common.tools import conda_program, restic_versions
+from bench.data_protection import backup_aged, backup_large, backup_parallel
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.backups.keys import create_key
 from blixard.client.blocking import Client
@@ -39,7 +41,7 @@ from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains
 
-CASES = ("incremental", "aged", "large")
+CASES = ("incremental", "aged", "large", "parallel", "memory")
 MIB = 2**20
 NAME = "bench-backup"
 BASELINES = ("restic", "convert")
@@ -60,10 +62,16 @@ class Cost(NamedTuple):
 
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
     """Run the benchmark."""
-    runners = {"incremental": _run_incremental, "aged": backup_aged.run, "large": backup_large.run}
+    runners = {
+        "incremental": _run_incremental,
+        "aged": backup_aged.run,
+        "large": backup_large.run,
+        "parallel": backup_parallel.run,
+        "memory": backup_parallel.run_memory,
+    }
     try:
         reports = [runners[case](quick=quick, progress=progress) for case in cases]
-    except (BlixardError, DaemonFailed) as error:
+    except (BlixardError, DaemonFailed, subprocess.CalledProcessError) as error:
         raise CannotMeasure(str(error)) from error
     return Report(
         name="backup",
@@ -78,7 +86,7 @@ def _run_incremental(*, quick: bool, progress: Progress) -> Report:
     runs, mebibytes = (3, 954) if quick else (3, 9537)
     try:
         versions = {
-            "restic": _first_output_line("restic", "version"),
+            **restic_versions(),
             "qemu-img": _first_output_line("qemu-img", "-V"),
         }
         with scratch_directory() as root:
@@ -107,8 +115,6 @@ def _run_incremental(*, quick: bool, progress: Progress) -> Report:
                 remove_domains(daemon.data_dir)
     except OSError as error:
         raise CannotMeasure(f"{error.filename}: {error.strerror}") from error
-    except subprocess.CalledProcessError as error:
-        raise CannotMeasure(str(error)) from error
     results: dict[str, object] = {"disk_mib": mebibytes, "restore_seconds": restore_seconds}
     targets = []
     for what in Cost._fields:
@@ -224,7 +230,9 @@ class _Comparison:
     def _restic(self, *arguments: str) -> None:
         root = self._root
         where = ("--repo", f"{root}/restic", "--cache-dir", f"{root}/restic-cache")
-        _first_output_line("restic", *where, "--password-command", "echo bench", *arguments)
+        _first_output_line(
+            conda_program("restic"), *where, "--password-command", "echo bench", *arguments
+        )
 
 
 def _stores_in_turn(number: int) -> tuple[str, ...]:

@@ -1,6 +1,6 @@
 """First copy, increment of 1% and restore of an encrypted disk in S3, compared with restic.
 
-The disk is a fully written volume of a stopped VM, and half of its data compresses. Both tools use
+The disk is the volume of a stopped VM, and is full of programs and libraries. Both tools use
 the same SeaweedFS on loopback, and each run starts with empty buckets. The increment overwrites 1%
 with random bytes, 1 MiB at a time, at random 4 KiB-aligned offsets.
 
@@ -25,6 +25,7 @@ import subprocess
 from collections import defaultdict
 from collections.abc import Sequence
 
+from bench.common.tools import restic_versions
 from bench.data_protection import offsite_aged
 from bench.data_protection.offsite_comparison import MIB, PEER_COPIES, open_comparison
 from bench.report import CannotMeasure, Progress, Report, Target
@@ -44,7 +45,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
     results: dict[str, object] = {}
     targets: list[Target] = []
     try:
-        versions = {"restic": subprocess.check_output(["restic", "version"], text=True).strip()}
+        versions = restic_versions()
         if "fresh" in cases:
             results, targets = _run_fresh(477 if quick else 4768, progress)
         if "aged" in cases:
@@ -79,6 +80,9 @@ def _run_fresh(mebibytes: int, progress: Progress) -> tuple[dict[str, object], l
         )
         for job, peers in PEERS.items()
     ]
+    for job, peers in PEERS.items():
+        fastest = min(median[f"{job}_{peer}_seconds"] for peer in peers)
+        median[f"{job}_added_seconds"] = median[f"{job}_ours_seconds"] - fastest
     memory = max(max(figures[f"{job}_memory_mib"]) for job in PEERS)
     targets.append(Target(what="MiB of memory", value=memory, op="<=", target=MEMORY_MIB_MAX))
     return {"disk_mib": mebibytes, **median, **{f"{k}_all": v for k, v in figures.items()}}, targets

@@ -34,7 +34,9 @@ def measure(mebibytes: int, progress: Progress) -> dict[str, float]:
                 comparison.copy(f"night_{night}")
         comparison.restore("aged_restore")
         comparison.run_idle("idle")
-        return comparison.figures
+        figures = comparison.figures
+    added = figures["aged_restore_ours_seconds"] - figures["aged_restore_restic_seconds"]
+    return figures | {"aged_restore_added_seconds": added}
 
 
 def targets(figures: Mapping[str, float]) -> list[Target]:
@@ -49,9 +51,10 @@ def targets(figures: Mapping[str, float]) -> list[Target]:
     to_fresh = aged / figures["fresh_restore_ours_seconds"]
     night = night_seconds("ours") / min(map(night_seconds, PEER_COPIES))
     rows = (
-        ("seconds, aged restore, Blixard relative to restic", to_restic, 1.0),
+        ("seconds, aged restore, Blixard relative to restic", to_restic, 0.8),
         ("seconds, aged restore, relative to the fresh restore", to_fresh, 1.3),
         ("seconds, a night's copy, Blixard relative to restic", night, 0.5),
+        ("MiB of memory, aged restore", figures["aged_restore_memory_mib"], 300),
         ("MiB of packs that an idle run downloads", figures["idle_pack_mib"], 0),
     )
     return [Target(what=what, value=value, op="<=", target=limit) for what, value, limit in rows]

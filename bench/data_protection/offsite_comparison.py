@@ -8,15 +8,15 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
-from bench.common.processes import peak_rss_mib, reset_peak_rss, total_cpu_seconds, tree
+from bench.common.processes import peak_rss_mib, reset_peak_rss, total_cpu_seconds
+from bench.common.tools import conda_program
+from bench.data_protection.filled_vm import create_filled_vm, run_program, volume_path
+from bench.data_protection.job_probes import IO_PROCESS, children, measure_time
 from bench.report import CannotMeasure
 from blixard.backups.keys import create_key
 from blixard.client.blocking import Client
-from blixard.hypervisor.host.layout import Layout
 from blixard.model.offsite import OffsiteCopySpec
-from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.network.faulty_http_proxy import FaultyProxy, faulty_proxy
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains
@@ -28,7 +28,6 @@ PEER_COPIES = ("restic_copy", "restic_backup")
 _DISTANT_CONNECTIONS = 16
 _SERVER_STARTS_MAX = 5
 _IDLE_CPU_SHARE_MAX = 0.03
-_TEXT = b"a line such as logs and tables have many of, and which packs well\n".ljust(128) * 256
 
 
 @contextmanager
@@ -93,15 +92,9 @@ class Comparison:
         number: int,
     ) -> None:
         self._client, self._daemon, self._root = client, daemon, daemon.root
-        self._proxy, self._mebibytes, self._number = proxy, mebibytes, number
+        self._proxy, self._number = proxy, number
         self.figures: dict[str, float] = {}
-        (self._root / "image").write_bytes(os.urandom(4096))
-        client.upload_image(self._root / "image", "tiny", "1")
-        disks = (DiskSpec(volume="data", size_mib=mebibytes),)
-        client.create_vm(VmSpec(name=NAME, image="tiny", disks=disks), power=Power.STOPPED)
-        client.wait_vm(NAME, [WaitCondition.DEFINED])
-        self._disk = self._volume_path("data")
-        self._fill()
+        self._disk = create_filled_vm(client, daemon, NAME, mebibytes)
         reset_peak_rss(daemon.pid)
         self._idle_mib = peak_rss_mib(daemon.pid)
         for store in ("nas", "offsite"):
@@ -148,7 +141,7 @@ class Comparison:
             source = self._root / f"change-{index}"
             source.write_bytes(data)
             commands += ["-c", f"write -s {source} {offset} {len(data)}"]
-        _output("qemu-io", "-f", "qcow2", "-t", "writeback", *commands, str(self._disk))
+        run_program("qemu-io", "-f", "qcow2", "-t", "writeback", *commands, str(self._disk))
 
     def restore(self, job: str) -> None:
         """Measure a restore with each tool, and check the disk that Blixard has restored."""
@@ -157,53 +150,34 @@ class Comparison:
 
         def with_restic() -> None:
             self._restic(self._direct, "restore", "latest", "--target", str(target))
-            _output("sync", f"{target}{self._disk}")
+            run_program("sync", f"{target}{self._disk}")
 
         def with_blixard() -> None:
             self._client.restore_vm(NAME, new_name=name, store="offsite")
 
         self._measure(job, {"ours": with_blixard, "restic": with_restic})
-        restored = self._volume_path(self._client.vm(name).spec.disks[0].volume)
-        _output("qemu-img", "compare", "-U", str(self._disk), str(restored))
+        restored = volume_path(self._client, self._daemon, name)
+        run_program("qemu-img", "compare", "-U", str(self._disk), str(restored))
         shutil.rmtree(target)
 
     def _measure(self, job: str, ways: dict[str, Callable[[], object]]) -> None:
         # The tools take turns to go first.
         for side in sorted(ways, reverse=bool(self._number % 2)):
-            for pid in (self._daemon.pid, *self._io_processes()):
+            for pid in (self._daemon.pid, *children(self._daemon.pid, IO_PROCESS)):
                 reset_peak_rss(pid)
             if proxy := self._proxy:
                 proxy.requests, proxy.pack_bytes = [], 0
-            cpu_before, begun = total_cpu_seconds(), time.perf_counter()
-            ways[side]()
-            self.figures[f"{job}_{side}_seconds"] = time.perf_counter() - begun
-            self.figures[f"{job}_{side}_cpu_seconds"] = total_cpu_seconds() - cpu_before
+            for name, value in measure_time(ways[side]).items():
+                self.figures[f"{job}_{side}_{name}"] = value
             if proxy:
                 self.figures[f"{job}_{side}_requests"] = len(proxy.requests)
             if proxy and side == "ours":
                 self.figures[f"{job}_pack_mib"] = proxy.pack_bytes / MIB
             if side == "ours":
-                peaks = map(peak_rss_mib, (self._daemon.pid, *self._io_processes()))
+                peaks = map(
+                    peak_rss_mib, (self._daemon.pid, *children(self._daemon.pid, IO_PROCESS))
+                )
                 self.figures[f"{job}_memory_mib"] = sum(peaks) - self._idle_mib
-
-    def _io_processes(self) -> list[int]:
-        return [
-            pid
-            for pid in tree(self._daemon.pid)
-            if b"blixard.backups.store_io" in Path(f"/proc/{pid}/cmdline").read_bytes()
-        ]
-
-    def _volume_path(self, name: str) -> Path:
-        return Layout(self._daemon.data_dir).volume(self._client.volume(name).uuid)
-
-    def _fill(self) -> None:
-        raw = self._root / "disk.raw"
-        with raw.open("wb") as file:
-            for _ in range(self._mebibytes * 16):
-                file.write(os.urandom(len(_TEXT)) + _TEXT)
-        _output("qemu-img", "convert", "-n", "-f", "raw", "-O", "qcow2", str(raw), str(self._disk))
-        raw.unlink()
-        _output("sync", str(self._disk))
 
     def _restic(self, repository: str, *arguments: str) -> None:
         environment = {
@@ -215,9 +189,5 @@ class Comparison:
             "RESTIC_CACHE_DIR": f"{self._root}/restic-cache",
         }
         options = ["-o", f"s3.connections={_DISTANT_CONNECTIONS}"] if self._proxy else []
-        command = ("restic", "--repo", repository, *options, *arguments)
+        command = (conda_program("restic"), "--repo", repository, *options, *arguments)
         subprocess.run(command, check=True, capture_output=True, text=True, env=environment)
-
-
-def _output(*command: str) -> str:
-    return subprocess.run(command, check=True, capture_output=True, text=True).stdout

@@ -5,7 +5,7 @@
 - later: the same, for a node that fetches after another has confirmed the manifest. Chunks are
   verified, but the complete file is not hashed again.
 - Baselines: ``rsync --whole-file`` from an unencrypted daemon, the same over ssh, and ``scp``, each
-  followed by ``sync``.
+  followed by ``sync``. ``rsync_sha256`` also hashes the copy, as the first replica does.
 
 All variants alternate on the same file of random bytes. They all run at the movers' priority,
 because other load on the machine would otherwise slow only Blixard. CPU time is the sum of both
@@ -25,11 +25,20 @@ import time
 from collections.abc import AsyncIterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
+from itertools import product
 from pathlib import Path
 
 from msgspec.structs import replace
 
-from bench.common.copy_baselines import CopyCost, rsync, rsync_over_ssh, scp, time_copy, versions
+from bench.common.copy_baselines import (
+    CopyCost,
+    rsync,
+    rsync_over_ssh,
+    rsync_with_sha256,
+    scp,
+    time_copy,
+    versions,
+)
 from bench.common.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
@@ -45,6 +54,7 @@ from tests.support.programs.daemon import DaemonFailed, scratch_directory
 
 MIB, GB = 2**20, 10**9
 BLIXARD, LATER, RSYNC, RSYNC_SSH, SCP = "ours", "later", "rsync", "rsync_ssh", "scp"
+BASELINES = {RSYNC: rsync, "rsync_sha256": rsync_with_sha256, RSYNC_SSH: rsync_over_ssh, SCP: scp}
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -68,6 +78,9 @@ def run(*, quick: bool, progress: Progress) -> Report:
             f"{way}_mb_per_second": gigabytes * 1000 / seconds[way],
             f"{way}_cpu_seconds_per_gb": _median(copies, "cpu_seconds") / gigabytes,
         }
+    for variant, way in product((BLIXARD, LATER), BASELINES):
+        results[f"{variant}_rate_relative_to_{way}"] = seconds[way] / seconds[variant]
+        results[f"{variant}_against_{way}_added_seconds"] = seconds[variant] - seconds[way]
     faster = min((SCP, RSYNC_SSH), key=seconds.__getitem__)
     return Report(
         name="lane",
@@ -106,13 +119,7 @@ async def _measure(
     root: Path, mebibytes: int, runs: int, progress: Progress
 ) -> dict[str, list[CopyCost]]:
     source, target = root / "source.raw", root / "copy.raw"
-    measured: dict[str, list[CopyCost]] = {
-        BLIXARD: [],
-        LATER: [],
-        RSYNC: [],
-        RSYNC_SSH: [],
-        SCP: [],
-    }
+    measured: dict[str, list[CopyCost]] = {way: [] for way in (BLIXARD, LATER, *BASELINES)}
     async with two_nodes(root, source, mebibytes) as (cluster, order):
         loop = asyncio.get_running_loop()
         # Child processes inherit the thread's priority.
@@ -120,7 +127,7 @@ async def _measure(
         for number in range(runs):
             measured[BLIXARD].append(await time_fetch(cluster, order))
             measured[LATER].append(await time_fetch(cluster, replace(order, is_confirmed=True)))
-            for way, server in ((RSYNC, rsync), (RSYNC_SSH, rsync_over_ssh), (SCP, scp)):
+            for way, server in BASELINES.items():
                 copy = loop.run_in_executor(politely, time_copy, server(root), source, target)
                 measured[way].append(await copy)
                 target.unlink()

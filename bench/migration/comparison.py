@@ -20,7 +20,7 @@ from bench.report import Target
 
 Costs = Mapping[str, Sequence[MigrationCost]]
 
-UNCOMPRESSED_PEERS: Mapping[str, VirshMethod] = {
+_UNCOMPRESSED_PEERS: Mapping[str, VirshMethod] = {
     "virsh_tls": VirshMethod(tls=True),
     "virsh_tls_parallel": VirshMethod(tls=True, channels=4),
 }
@@ -30,7 +30,7 @@ _FIELDS = {"duration": "seconds", "downtime": "downtime_seconds"}
 
 def all_peers(hosts: Hosts) -> dict[str, VirshMethod]:
     """Return every method that the hosts' virsh supports."""
-    return {**UNCOMPRESSED_PEERS, **(_COMPRESSED_PEERS if hosts.can_compress else {})}
+    return {**_UNCOMPRESSED_PEERS, **(_COMPRESSED_PEERS if hosts.can_compress else {})}
 
 
 def sides(
@@ -57,8 +57,15 @@ def results(case: str, costs: Costs, peers: Iterable[str]) -> dict[str, object]:
         f"{case}_{side}_preparation_seconds_median": median(rounds, "prepare_seconds")
         for side, rounds in costs.items()
     }
+    differences = {
+        f"{case}_{name}_against_{side}_added_seconds": median(costs[OURS], field)
+        - median(costs[side], field)
+        for side in costs
+        if side != OURS
+        for name, field in _FIELDS.items()
+    }
     faster = {f"{case}_faster_peer": faster_peer(costs, peers)}
-    return figures(f"{case}_", costs) | preparations | ratios | faster
+    return figures(f"{case}_", costs) | preparations | ratios | differences | faster
 
 
 def target(case: str, costs: Costs, name: str, ratio_max: float, peers: Iterable[str]) -> Target:

@@ -23,7 +23,7 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.system.lab.moves import slow_link
 
 CASE = "converging"
-RATIOS_MAX = {"duration": 1.0, "downtime": 1.5}
+RATIOS_MAX = {"duration": 1.05, "downtime": 0.5}
 
 
 def measure(

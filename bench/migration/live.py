@@ -4,9 +4,7 @@
 - virsh: the creation of the target's directory, seed and disk, and then ``virsh migrate --live
   --p2p --copy-storage-inc --tls`` with Blixard's downtime limit, with and without ``--parallel``.
   Nothing is recorded, and nothing prevents split brain. The certificates are installed beforehand.
-- virsh with ``--parallel`` and zstd is a peer wherever the link is limited, because Blixard
-  compresses there. On the fast link it is only reported: the pages of those guests are almost
-  empty, and compress as no real memory does.
+- virsh with ``--parallel`` and zstd counts too, so the guests' memory holds real files.
 
 The sides alternate with identical guests. A guest writes a dot to its console every 5 ms. Its
 downtime is the gap between the last dot on the source and the first dot on the target.
@@ -18,6 +16,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 from bench.migration import comparison, converging, files, replica
+from bench.migration.guest_memory import fill_memory
 from bench.migration.hosts import MB, Hosts, two_hosts
 from bench.migration.migrators import (
     BASELINE,
@@ -94,7 +93,11 @@ def _measure(
         made.callback(vm.close)
         twin = VirshGuest(hosts, vm)
         made.callback(twin.close)
-        sides = comparison.sides(vm, twin, comparison.all_peers(hosts))
+        for name in (vm.name, twin.name):
+            (qemu,) = vm.host.find("qemu-system", f"guest={name},")
+            fill_memory(qemu, CASES[case])
+        peers = comparison.all_peers(hosts)
+        sides = comparison.sides(vm, twin, peers)
         costs = run_rounds(case, sides, rounds, progress)
         least_bytes, sizes = CASES[case] * MIB, {}
         if not pool:
@@ -104,7 +107,6 @@ def _measure(
                 f"{case}_overlay_and_memory_mb": least_bytes / MB,
                 f"{case}_copy_storage_all_mb": full_copy_bytes / MB,
             }
-    peers = comparison.UNCOMPRESSED_PEERS
     results = comparison.results(case, costs, peers) | sizes
     targets = [
         comparison.target(case, costs, name, RATIO_MAX, peers) for name in ("duration", "downtime")

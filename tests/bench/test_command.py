@@ -159,7 +159,9 @@ def test_each_benchmark_reports_results(name: str) -> None:
     differences = {
         key
         for key in figures
-        if "an_item" in key or key.endswith("_added_ms") or key == "ping_over_unchanged_ratio"
+        if "an_item" in key
+        or key.endswith(("_added_ms", "_added_seconds"))
+        or key == "ping_over_unchanged_ratio"
     }
     assert all(value >= 0 for key, value in figures.items() if key not in differences)
     assert bool(report["targets"]) == (name not in DIAGNOSTIC)

@@ -40,7 +40,7 @@ def write_image(path: Path, files_mib: int) -> None:
     with path.open("r+b") as image:
         image.seek(_ARCHIVE_OFFSET_MIB * MIB)
         with tarfile.open(fileobj=image, mode="w", dereference=True) as archive:
-            for number, file in enumerate(_binaries()):
+            for number, file in enumerate(binaries()):
                 size = file.stat().st_size
                 if sum(sizes.values()) + size <= files_mib * MIB:
                     # Alternating leaves the freed memory scattered, as in a guest that has worked.
@@ -52,7 +52,7 @@ def write_image(path: Path, files_mib: int) -> None:
     assert found_mib >= files_mib - 1, f"/usr has only {found_mib} MiB of programs and libraries"
 
 
-def _binaries() -> Iterator[Path]:
+def binaries() -> Iterator[Path]:
     """Yield each program and library once, in a fixed order."""
     inodes = set[int]()
     for source in _SOURCES:
