@@ -118,7 +118,7 @@ def test_gateway_replaces_only_its_own_family() -> None:
         "Gateway=192.0.2.2",
         "Gateway=fe80::1",
     ]
-    assert "::" not in converted(host, {**BRIDGE, "ipv6": False})["br0.network"]
+    assert "::" not in change(host, {**BRIDGE, "ipv6": False})["files"][f"{PREFIX}br0.network"]
 
 
 def test_ipv4_gateway_does_not_excuse_the_loss_of_the_ipv6_gateway() -> None:
