@@ -132,6 +132,8 @@ def _judge_second_copy(
     )
     if is_newer and not is_in_use:
         return Verdict.ADOPT
+    if is_newer and has_awaited_old_disk(state, vm.uuid, finding.node):
+        return Verdict.DIVERGED  # The host was declared off, so its guest ends as after a failover.
     if not is_newer and _is_cleanup_ordered(state, finding.node, current):
         return Verdict.ACKNOWLEDGE
     if finding.is_active:

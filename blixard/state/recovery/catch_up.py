@@ -46,6 +46,8 @@ def catch_up(state: ClusterState, command: c.Command, body: CatchUp) -> RuleResu
         vm = described.deleted.vm if described.deleted else described.vm
         assert vm is not None
         is_diverged = body.verdict is Verdict.DIVERGED
+        # An earlier order to set the disks aside would omit their newer volumes.
+        state = vm_records.keep_in_place(state, vm.node, {vm.uuid})
         state = vm_records.set_aside(state, vm, described.volumes, is_diverged=is_diverged)
     origin = state.record_origins.get(key, RecordOrigin())
     origin = replace(origin, version=described.version, change=origin.change or body.change)

@@ -107,6 +107,18 @@ async def test_diverged_copies_are_both_kept(cluster: OperatedCluster) -> None:
     assert not (await cluster.client.recovery_plan()).undecided
 
 
+async def test_host_that_was_declared_off_keeps_all_newer_disks(cluster: OperatedCluster) -> None:
+    restore = await saved_with_vm(cluster, "node2")
+    await cluster.run("vm update db --volume db-data --volume extra,size=1MiB")
+    theirs = cluster.write("db", "newer")
+    await restore.restore()
+    await cluster.run(f"{RESTORE_VMS} --hosts-are-off")
+    await restore.bring_back("node2")
+    assert await old_disk_texts(cluster) == theirs
+    assert "may have writes that VM db lacks" in await cluster.run("cluster recovery status")
+    assert await is_running(cluster, "node1") and not await is_running(cluster, "node2")
+
+
 async def test_copy_that_a_failover_has_left_never_starts(cluster: OperatedCluster) -> None:
     await cluster.add_hosts("node3")
     restore = await saved_with_vm(cluster, "node2")
