@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from functools import partial
 
 from msgspec.structs import replace
 
+from blixard.daemon.joining.rejoin import rejoin
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, VmState
@@ -72,8 +74,19 @@ def _restore(actor: Actor, first: SimulatedHost, others: list[SimulatedHost]) ->
     threads.run(first.start())
     for host in others:
         threads.sleep(actor.random.choice((0, 0, 3)))
-        forget_cluster(host)
-        join_again(actor, host)
+        if actor.chance(0.2):  # The host first runs an empty cluster.
+            forget_cluster(host)
+            join_again(actor, host)
+        else:
+            shutil.rmtree(host.data_dir / "raft")
+            eventually(world, "a host cannot join", partial(_rejoin, actor, host))
+            threads.run(host.start())
+
+
+def _rejoin(actor: Actor, host: SimulatedHost) -> Iterator[str]:
+    token, _ = actor.admin.create_enrolment()
+    threads.run(rejoin(host.load_settings(), [actor.entry.daemon.addresses["https"]], token))
+    yield from ()
 
 
 def _catching_up(actor: Actor) -> Iterator[str]:
