@@ -64,6 +64,7 @@ ROWS = {
         "policy delete former --yes; cluster retention --keep 2d; !apply @",
         "quota set former --vms 1; policy set former ~/policy",
     ),
+    "rebuilt": Row(f"{_STOP}; vm rebuild @ --image other:1; vm start @"),
     "failed-over": Row("!fail_over @", "!replicate @", node="node3"),
     "returned": Row(
         "!fail_over @; !return_to_old_disk @; !delete_old_disk @; node drain node3",
