@@ -106,6 +106,8 @@ class SimulatedCluster(OperatedCluster):
 
         for name, replacement in {
             "daemon.wiring.Node": partial(Node, on_failure=self.on_crash),
+            # Simulated threads share one real thread, which would stay in the idle IO class.
+            "images.scrub._set_idle_io_priority": lambda: None,
             "daemon.wiring.Listeners": lambda _, dispatcher, __: Listeners(host(), dispatcher),
             "daemon.wiring.PeerConnections": lambda node, *more: Peers(host(), node, more[-1]),
             "daemon.wiring.make_backend": make_backend,
