@@ -14,7 +14,7 @@ from blixard.services.problems.facts import Facts
 from blixard.services.problems.storage import describe_low_space
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_reason, unreachable_since
-from blixard.state.migration.drain import is_cleanly_drained, node_state
+from blixard.state.migration.drain import active_batch, is_cleanly_drained, node_state
 from blixard.state.nodes.health import host_faults
 
 MEMORY_USED_MAX = 0.95
@@ -192,6 +192,8 @@ def cordoned(facts: Facts) -> Iterator[Problem]:
             remedy = f"after the maintenance, run 'blixard node uncordon {name}'"
         else:
             remedy = f"after the maintenance, run 'blixard node return {name} --uncordon'"
+            if batch := active_batch(facts.state):
+                remedy += f", once operation {batch.id} has ended"
         yield _problem(
             name,
             ProblemKind.NODE_CORDONED,

@@ -52,6 +52,7 @@ from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.scheduler.backup.offsite import OVERDUE_MS
+from blixard.scheduler.what_if import with_planned_migrations
 from blixard.services.problems.certificates import DAY_MS
 from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.services.problems.rules import RESTORE_QUORUM, truncate
@@ -492,6 +493,13 @@ def test_a_former_tenant_sees_its_old_disk_of_a_vm_with_a_volume() -> None:
     world = after(old_disk(tenant="acme"), put("volumes", "data", volume))
     world.change_vm(spec=replace(world.vm().spec, disks=(DiskSpec(volume="data"),)))
     assert [problem.subject for problem in world.problems("acme")] == ["old-disk/1a"]
+
+
+def test_vms_return_to_a_drained_node_only_after_another_drain() -> None:
+    world = after(put("cordons", "n3", CordonRecord(node="n3", operation="1a")))
+    world.state = with_planned_migrations(world.state, [], drained_node="n2")
+    remedy = find(world.problems(), "node_cordoned", "node/n3").remedy
+    assert remedy.endswith("--uncordon', once operation planned has ended")
 
 
 def test_the_pool_of_another_tenant_is_hidden() -> None:
