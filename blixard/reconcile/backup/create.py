@@ -364,6 +364,8 @@ class _BackupJob:
     async def _read_checkpoint(self, export: CheckpointExport) -> _CheckpointState | None:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
         vm, at_ms, state = self._current_vm(), self._ports.now_ms(), self._ports.state()
+        if vm.restoring:  # The record describes the restored disks, but these are the old disks.
+            raise BlixardError(Code.CONFLICT, f"VM {vm.name} is being restored")
         position = self._ports.log_position()
         volume_readers = {volume_uuid(path): reader for path, reader in export.volumes.items()}
         require_recorded_volumes(state, vm, volume_readers.keys())

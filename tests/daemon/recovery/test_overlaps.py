@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from typing import Any
 from uuid import uuid4
 
 import pytest
@@ -13,6 +14,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm import NicSpec, VmSpec, WaitCondition
+from blixard.reconcile.backup.create import _BackupJob
+from blixard.reconcile.vm.restore import install_restored_files
 from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.staging.abandoned import trash_abandoned_restores
@@ -193,3 +196,31 @@ async def test_recovery_points_allow_for_a_volume_that_is_deleted_meanwhile(
     await cluster.run("vm update web --no-volumes")
     await cluster.run("volume delete web-data")
     assert [point.kind for point in recorded_points(cluster.state, earlier, 0)] == ["disks"]
+
+
+async def test_a_backup_that_a_restore_overtakes_has_the_restored_data(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.run("vm create web --image tiny --disk 2MiB")
+    data = cluster.write("web", "restored")
+    await cluster.run("vm backup create web")
+    cluster.write("web", "replaced")
+    await cluster.run("vm stop web --force")
+    read, may_install = _BackupJob._read_checkpoint, asyncio.Event()
+
+    async def install_later(*arguments: Any) -> None:
+        await may_install.wait()
+        await install_restored_files(*arguments)
+
+    async def restore_first(*arguments: Any) -> object:
+        monkeypatch.setattr(_BackupJob, "_read_checkpoint", read)
+        await cluster.client.restore_vm("web", replace=True)
+        try:
+            return await read(*arguments)
+        finally:
+            may_install.set()
+
+    monkeypatch.setattr("blixard.reconcile.vm.steps.install_restored_files", install_later)
+    monkeypatch.setattr(_BackupJob, "_read_checkpoint", restore_first)
+    await cluster.client.backup_vm("web")
+    await cluster.assert_backup_has("web", data)

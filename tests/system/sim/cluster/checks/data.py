@@ -134,12 +134,15 @@ class DataCheck(Check):
         patch.setattr(Hypervisor, "_save_silently", save_and_observe)
 
     def _verify_backup(self, record: DomainRecord) -> list[Any]:
-        """A node may read the disks that a VM has just left, before it sets them aside."""
+        """A node may read the disks that a VM has just left, or that a restore is replacing."""
         state, source = self.world.state, (current_process().host, record.domain.uuid)
         for old in state.old_disks.values():
             if old.awaited and (old.node, old.vm) == source:
                 left = self.losses.versions_in(old.id)
                 return [self.verify(old.name, *disk, left) for disk in disks_of(record)]
+        if (vm := state.vms.get(record.domain.uuid)) and vm.restoring:
+            replaced = self.versions.with_previous(vm.uuid)
+            return [self.verify(vm.name, *disk, replaced) for disk in disks_of(record)]
         return self.verify_domain(record)
 
     def _share_base_image(self, patch: pytest.MonkeyPatch) -> None:

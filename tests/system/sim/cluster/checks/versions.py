@@ -59,7 +59,11 @@ class Versions:
 
     def allow_previous(self, key: str) -> None:
         """Also allow the versions from before the latest request, which may be forgotten."""
-        self.allow(key, {version for _, earlier in self._history[key][-2:] for version in earlier})
+        self.allow(key, self.with_previous(key))
+
+    def with_previous(self, key: str) -> set[int]:
+        """Return the allowed versions, and those from before the latest request."""
+        return {version for _, earlier in self._history[key][-2:] for version in earlier}
 
     def since(self, key: str, time: float) -> set[int]:
         """Return the versions that a disk may have had at or after a time."""
