@@ -154,7 +154,7 @@ def draft_path(path: str) -> str:
 
 def trash_path(path: str, entry_id: str) -> str:
     """Return the path that a disk or a directory has while it is in the trash."""
-    if rbd_names.is_rbd(path):
+    if not is_file(path):
         return f"{path}.{TRASH_PREFIX}{entry_id}"
     return str(Path(path).with_name(f"{TRASH_PREFIX}{entry_id}-{Path(path).name}"))
 
