@@ -50,6 +50,7 @@ from blixard.reconcile.migration.target import advance_migration, remove_stale_s
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.migration_files import restore_source
+from blixard.reconcile.vm.permits import renew_migration_permit
 from blixard.reconcile.vm.plan import is_forced_off
 from blixard.scheduler.placement.replica_warnings import has_replica_on
 from blixard.state.pools.disks import disks_of
@@ -521,8 +522,6 @@ class MigrationSource:
                         f"{error.message}"
                     )
                 else:
-                    # `_release_permit` may have revoked the permit without transferring it.
-                    self._ports.permits.grant(vm.uuid, vm.permit_epoch)
                     await self._boot(vm)
                     reason = f"{reason}; the guest's process had exited and was restarted"
             elif self._operation.way is MigrationWay.RESTART:
@@ -531,6 +530,8 @@ class MigrationSource:
 
     async def _boot(self, vm: VmRecord) -> None:
         await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
+        # `_release_permit` may have revoked the permit without transferring it.
+        renew_migration_permit(self._ports.vms, self._vm)
         await self._ports.vms.backend.start(vm.uuid)
 
     async def _restore_disks(self) -> bool:

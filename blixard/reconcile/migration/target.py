@@ -46,6 +46,7 @@ from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decod
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
 from blixard.reconcile.vm.migration_files import keep_replica, restore_snapshots
+from blixard.reconcile.vm.permits import renew_migration_permit
 from blixard.state.pools.disks import disks_of
 from blixard.state.vm.addresses import drop_unusable_addresses
 
@@ -160,6 +161,7 @@ class MigrationTarget:
         if should_run_on_target(operation, vm):
             # If the source never confirmed the migration, its Ceph clients are fenced now.
             await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
+            renew_migration_permit(self._ports.vms, vm)
             await self._ports.vms.backend.start(vm.uuid)
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)

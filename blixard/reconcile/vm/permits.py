@@ -59,3 +59,14 @@ def require_permit(ports: ReconcilePorts, uuid: str) -> None:
             Code.CONFLICT, f"node {ports.node} does not currently hold the run permit of VM {uuid}"
         )
     ports.permits.grant(uuid, vm.permit_epoch)
+
+
+def renew_migration_permit(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Like `require_permit`, for a step of a migration that began with the record `vm`.
+
+    :raises BlixardError: CONFLICT if the VM has failed over during the step.
+    """
+    current = ports.state().vms.get(vm.uuid)
+    if current is None or (current.node, current.permit_epoch) != (ports.node, vm.permit_epoch):
+        raise BlixardError(Code.CONFLICT, f"VM {vm.name} has left node {ports.node}")
+    ports.permits.grant(vm.uuid, vm.permit_epoch)

@@ -11,10 +11,13 @@ import pytest
 
 from blixard.hypervisor.host.files import partial_path
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import NoteSilence
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm import NicSpec, VmSpec, WaitCondition
+from blixard.model.vm_recovery import RecoverVm
 from blixard.reconcile.backup.create import _BackupJob
+from blixard.reconcile.migration.source import MigrationSource
 from blixard.reconcile.vm.restore import install_restored_files
 from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.base.context import CallContext, Decision
@@ -224,3 +227,31 @@ async def test_a_backup_that_a_restore_overtakes_has_the_restored_data(
     monkeypatch.setattr(_BackupJob, "_read_checkpoint", restore_first)
     await cluster.client.backup_vm("web")
     await cluster.assert_backup_has("web", data)
+
+
+async def test_a_migration_does_not_restart_a_guest_that_has_failed_over(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_hosts("node2")
+    data = await cluster.add_vm("web", node="node2")
+    await cluster.replicate("web")
+    await cluster.add_hosts("node3")
+    is_stalled, may_continue, calls = asyncio.Event(), asyncio.Event(), []
+
+    async def stall(source: MigrationSource) -> None:
+        is_stalled.set()
+        await may_continue.wait()
+        raise BlixardError(Code.UNAVAILABLE, "the guest is gone")
+
+    monkeypatch.setattr(MigrationSource, "_shut_down", stall)
+    await cluster.client.migrate_vm("web", "node3", offline=True)
+    await is_stalled.wait()
+    vm, propose = cluster.vm("web"), cluster["node1"].daemon._node.propose
+    failover = RecoverVm(uuid=vm.uuid, expect_revision=vm.revision, node="node1", host_is_off=True)
+    await asyncio.gather(propose(NoteSilence(node="node2", silent=True)), propose(failover))
+    await cluster.until(lambda: cluster["node2"].context.state.vm("web").node == "node1")
+    cluster["node2"].backend.faults.failure = lambda call, _: calls.append(call)
+    may_continue.set()
+    await cluster.until(lambda: not any(old.awaited for old in cluster.state.old_disks.values()))
+    assert "start" not in calls
+    await cluster.assert_runs_with("web", data)
