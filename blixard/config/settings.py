@@ -515,8 +515,8 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     backend: Annotated[
         Literal["libvirt", "fake"],
         _meta(
-            "Hypervisor backend. fake only simulates VMs in memory, for testing without libvirt. "
-            "Its VMs cannot migrate between daemon processes."
+            "Hypervisor backend. fake only simulates VMs, for testing without libvirt. Its guests "
+            "survive a restart of the daemon, but cannot migrate between daemon processes."
         ),
     ] = "libvirt"
     fake_devices: Annotated[

@@ -42,6 +42,10 @@ async def test_a_reused_name_selects_the_backup_of_the_given_tenant(node: InProc
     assert "was taken of" not in str(restored.warnings)
     assert (await restore_disk(node, "shop", tenant="red")).backup == red.id
 
+    replace_copy = partial(restore, node, "shop", new_name="copy", replace=True)
+    assert "use --tenant red without a backup ID" in (await expect_error(replace_copy())).message
+    assert (await replace_copy(tenant="red")).backup == red.id
+
     refusal = await expect_error(restore(node, "shop", new_name="gift", tenant="green"))
     assert "tenant green has no backup of shop" in refusal.message
     gift = await restore(node, "shop", backup=blue.id, new_name="gift", tenant="green")
@@ -123,6 +127,21 @@ async def test_a_transfer_of_backups_omits_later_backups_and_other_tenants(
     await node.apply(backups_from="blue")
     assert await owners(node) == ["green", "green"]
     assert with_owner(node.state, replace(later, cluster_id="another")).tenant == "default"
+
+
+async def test_a_transfer_says_which_backups_move_and_stay(node: InProcessNode) -> None:
+    await back_up(node)
+    await node.apply(new_tenant="other")
+    transfer = partial(node.apply, new_tenant="blue", backups_from="other")
+    limited = await transfer(dry_run=True, role=Role.OPERATOR, tenants=("other", "blue"))
+    assert "nothing was found" in str(limited.warnings) and "default" not in str(limited.warnings)
+    assert "stay with tenant default" in str((await transfer()).warnings)
+    assert not (await transfer(dry_run=True)).warnings
+    typo = str((await node.apply(backups_from="defualt")).warnings)
+    assert "nothing was found" in typo and "--backups-from default" in typo
+    assert (await node.apply(backups_from="default")).warnings == (
+        "tenant default loses its copies of VM web1 to tenant blue (backups: 1, old disks: 0)",
+    )
 
 
 async def test_a_transfer_of_backups_needs_the_former_tenants_permissions(

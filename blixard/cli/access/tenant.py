@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
@@ -53,3 +54,6 @@ def _script(tenant: str, resources: Sequence[TenantResource]) -> Iterator[str]:
         # A line break in a user's name would end the comment.
         yield "# " + "".join(filter(str.isprintable, comment))
         yield from found.removal
+    if not all(found.removal for found in resources):
+        note = f"The entries marked STAYS remain. Plan again: blixard tenant plan-removal {tenant}"
+        yield f"echo {shlex.quote(note)}"

@@ -62,7 +62,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
     if error.field == "without_nics":
         return "--without-nics omits the network interfaces"
     if error.reason == Reason.BEST_RECOVERY_POINT:
-        return "--data-lost deletes this copy anyway"
+        return "--data-lost deletes this copy anyway" if error.field == "data_lost" else ""
     if error.field == "data_lost":
         return _DATA_LOST
     if error.field == "node":

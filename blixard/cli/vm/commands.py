@@ -301,12 +301,10 @@ async def update(
     done = "changed" if changed else "unchanged"
     if vm.tenant != before.tenant:
         done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
+    elif not changed and backups_from not in {"", vm.tenant}:
+        done = f"owned by tenant {vm.tenant}"  # The daemon's warnings say which backups have moved.
     restart_hint = "; restart it to apply the change" if vm.status.reboot_required else ""
     lines = [FIRST_BOOT_NOTE] if user_data_changed else []
-    if backups_from not in {"", vm.tenant}:
-        lines.append(
-            f"tenant {vm.tenant} owns any backups and old disks that {backups_from} had of {name}"
-        )
     session.show_result(vm, f"{name} is {done}{restart_hint}", *lines, *_pending_lines(vm))
 
 

@@ -214,8 +214,9 @@ class RestorePlan:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"VM {old.name} belongs to tenant {old.owner}, but backup {self.backup.id} "
-                f"belongs to {self.backup.tenant}: to restore it for {old.owner}, specify that "
-                "tenant and the backup's ID",
+                f"belongs to {self.backup.tenant}: use --tenant {old.owner} without a backup ID "
+                f"to select among the backups of {old.owner}. With an ID, that option gives the "
+                f"backup's data to {old.owner}",
                 field="tenant",
             )
         if self._request.keep_identity and old.uuid != self.backup.uuid:

@@ -15,8 +15,10 @@ from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.trash import TrashEntry, TrashState, describe_data
 from blixard.model.vm_backup import IDS_MAX, VmBackup
 from blixard.services.access.delegation import is_visible
+from blixard.services.tenants.postponed import Key, postpone, vm_blocker
 from blixard.state.access.ownership import BACKUPS
 from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_reason
 from blixard.state.vm import retention
 
 _Resources = Iterator[TenantResource]
@@ -31,6 +33,7 @@ class Holdings(NamedTuple):
     now_ms: int
     node: str
     backups: Sequence[VmBackup]
+    in_use: Mapping[Key, str]
 
 
 def valid_tokens(state: ClusterState, tenant: str, now_ms: int) -> list[TokenRecord]:
@@ -82,9 +85,11 @@ def _vms(held: Holdings) -> _Resources:
         commands.append(f"vm delete {vm.name} --force")
         if retention.seconds_for(held.state, vm):
             commands.append(_purge(vm))
-        if vm.live_copy or vm.deleting:
-            detail, commands = f"{detail}, with a live copy or a deletion in progress", []
-        yield _resource("vm", vm.name, detail, *commands)
+        yield postpone(_resource("vm", vm.name, detail, *commands), vm_blocker(held.state, vm))
+
+
+def _on_node(held: Holdings, node: str, resource: TenantResource) -> TenantResource:
+    return postpone(resource, unreachable_reason(held.state, node))
 
 
 def _purge(vm: VmRecord) -> str:
@@ -94,15 +99,16 @@ def _purge(vm: VmRecord) -> str:
 def _deleted_vms(held: Holdings) -> _Resources:
     for vm in held.state.retained_vms():
         if vm.owner == held.tenant:
-            yield _resource("deleted_vm", vm.name, f"on {vm.node}", _purge(vm))
+            deleted = _resource("deleted_vm", vm.name, f"on {vm.node}", _purge(vm))
+            yield _on_node(held, vm.node, deleted)
 
 
 def _copy_of(held: Holdings, uuid: str, copy: TenantResource) -> TenantResource:
-    """Plan no deletion for the copy of a transferred VM, whose tenant may need the copy."""
+    """Plan no deletion for the copy of a VM that stays or was transferred, and may need it."""
     deleted = held.state.deleted_vms.get(uuid)
     vm = held.state.vms.get(uuid) if deleted is None else deleted.vm
     if vm is None or vm.owner == held.tenant or held.caller_tenants:
-        return copy
+        return postpone(copy, held.in_use.get((copy.kind, uuid), ""))
     detail = f"{copy.detail}; the VM is now {vm.name} of tenant {vm.owner}"
     return _resource(copy.kind, copy.name, detail)
 
@@ -111,7 +117,8 @@ def _old_disks(held: Holdings) -> _Resources:
     for key, disk in held.state.old_disks.items():
         if disk.owner == held.tenant:
             detail, command = f"of {disk.name} on {disk.node}", f"vm old-disk delete {key}"
-            yield _copy_of(held, disk.vm, _resource("old_disk", key, detail, command))
+            copy = _copy_of(held, disk.vm, _resource("old_disk", key, detail, command))
+            yield _on_node(held, disk.node, copy)
 
 
 def trash_resources(held: Holdings, entries: Sequence[TrashEntry]) -> _Resources:
@@ -130,7 +137,7 @@ def _volumes(held: Holdings) -> _Resources:
             if volume.deletion_protection:
                 detail += ", protected against deletion"
                 commands.insert(0, f"volume update {name} --no-deletion-protection")
-            yield _resource("volume", name, detail, *commands)
+            yield _on_node(held, volume.node, _resource("volume", name, detail, *commands))
 
 
 def _backups(held: Holdings) -> _Resources:

@@ -19,6 +19,7 @@ from blixard.services.backup.access import VmBackupKey, authorization_key
 from blixard.services.base.context import CallContext
 from blixard.services.base.resources import current_vm, resource_of
 from blixard.services.replication.recovery_points import search_backups
+from blixard.services.tenants.postponed import postpone, postpone_while_active, resources_in_use
 from blixard.services.tenants.resources import LISTS, Holdings, trash_resources, valid_tokens
 from blixard.services.tenants.trash import search_trash
 from blixard.state.access.ownership import BACKUPS, FATES, AtRemoval
@@ -73,22 +74,20 @@ async def _find(
         warnings.append(f"the list omits what the caller may not list: {', '.join(denied)}")
     trash, trash_warnings = await search_trash(node_ctx, tenant) if with_trash else ([], [])
     warnings += trash_warnings
-    held = Holdings(
-        node_ctx.state,
-        tenant,
-        ctx.call.principal.tenants,
-        node_ctx.now_ms(),
-        node_ctx.node,
-        backups,
-    )
+    state, now_ms, caller_tenants = node_ctx.state, node_ctx.now_ms(), ctx.call.principal.tenants
 
     def resources() -> tuple[TenantResource, ...]:
+        in_use = resources_in_use(state, tenant) if request.plan_removal else {}
+        held = Holdings(state, tenant, caller_tenants, now_ms, node_ctx.node, backups, in_use)
         lists = (*(LISTS[table][1](held) for table in allowed), trash_resources(held, trash))
-        return tuple(
-            found if request.plan_removal else replace(found, removal=())
+        plan = [
+            postpone(found, in_use.get((found.kind, found.name), ""))
             for listed in lists
             for found in sorted(listed, key=lambda each: (each.name, each.detail))
-        )
+        ]
+        if request.plan_removal:
+            return tuple(postpone_while_active(plan))
+        return tuple(replace(found, removal=()) for found in plan)
 
     return GetTenantReply(await compute_in_bulk(resources), tuple(warnings))
 

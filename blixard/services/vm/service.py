@@ -29,6 +29,7 @@ from blixard.services.importing.adopt import adopt_vm
 from blixard.services.importing.archive import import_vm
 from blixard.services.replication.last_copies import check_replication_change
 from blixard.services.views import records as views
+from blixard.services.vm.transfer_warnings import transfer_warnings
 from blixard.services.vm.wait import wait_vm
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -134,7 +135,9 @@ class VmService:
         )
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
-        return await self._change(ctx, desired, "spec.name")
+        transfer = await transfer_warnings(ctx, desired)
+        reply = await self._change(ctx, desired, "spec.name")
+        return replace(reply, warnings=(*reply.warnings, *transfer))
 
     async def apply_vm(self, ctx: CallContext, request: r.ApplyVmRequest) -> r.ApplyVmReply:
         """Bring a VM to the declared state. A dry run plans the change but proposes nothing."""
@@ -163,6 +166,7 @@ class VmService:
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
         node_ctx = ctx.node_ctx
+        transfer = await transfer_warnings(ctx, desired)
         if request.dry_run:
             planned = plan_vm(node_ctx.state, desired)
             after = ctx.dry_run(planned.body)
@@ -173,7 +177,8 @@ class VmService:
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
                 view, node = views.vm(new, node_ctx.state), new.clone_target or new.node
                 reply = replace(reply, planned=replace(view, uuid="", node=node))
-            return replace(reply, warnings=planned.warnings, nodes=planned.nodes)
+            warnings = (*planned.warnings, *(transfer if reply.changed else ()))
+            return replace(reply, warnings=warnings, nodes=planned.nodes)
         last_plan = VmPlan(body=None)
 
         def decide(state: ClusterState) -> Decision:
@@ -191,7 +196,7 @@ class VmService:
             return _apply_reply(node_ctx, record, _build_memo(last_plan), changed=False)
         memo = msgspec.msgpack.decode(outcome.memo, type=_ApplyMemo)
         reply = _apply_reply(node_ctx, node_ctx.state.vms.get(outcome.key), memo, changed=True)
-        return replace(reply, warnings=last_plan.warnings)
+        return replace(reply, warnings=(*last_plan.warnings, *transfer))
 
     async def start_vm(self, ctx: CallContext, request: r.StartVmRequest) -> r.VmReply:
         """Request a start. Does nothing if the VM is running."""

@@ -6,6 +6,7 @@ import re
 
 import msgspec
 
+from blixard.model.cluster import Role
 from blixard.services.tenants.resources import LISTS
 from blixard.state import codec
 from blixard.state.access.ownership import BACKUPS, FATES, UNOWNED, AtRemoval, AtReuse, AtTransfer
@@ -63,10 +64,14 @@ async def add_team(cluster: OperatedCluster) -> None:
     await cluster.until(lambda: len(cluster.state.vms) == 1)
 
 
-async def remove(cluster: OperatedCluster, tenant: str) -> None:
+async def remove(cluster: OperatedCluster, tenant: str) -> list[str]:
+    """Run one plan, and return the first word of each entry that stays."""
     plan = await cluster.run(f"tenant plan-removal {tenant}")
     for line in re.findall(r"^blixard (.*)", plan, re.MULTILINE):
         await cluster.run(line)
+    staying = re.findall(r"STAYS: (\w+)", plan)
+    assert ("Plan again" in plan) == bool(staying)
+    return staying
 
 
 def test_each_field_of_the_state_declares_its_fates() -> None:
@@ -85,8 +90,13 @@ async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> No
     view = Scope(["crimson"]).view(cluster.state)
     assert [is_needed(view, disk) for disk in view.old_disks.values()] == [False]
     plan = await cluster.run("tenant plan-removal crimson")
-    assert re.findall(r"STAYS: (\w+)", plan) == ["old", "backups", "policy"]
-    await cluster.run("vm update shop --backups-from crimson")
+    assert re.findall(r"STAYS: (\w+).*of tenant indigo", plan) == ["old", "backups"]
+    assert re.findall(r"\nblixard (.*) ", plan) == ["token revoke", "vm backup schedule delete"]
+    token = await cluster.client.create_token("lead", Role.ADMIN, tenants=["crimson"])
+    delete = f"vm old-disk delete {min(view.old_disks)} --data-lost --token {token}"
+    assert "requires a token without tenants" in await cluster.run(delete, code=None)
+    output = await cluster.run("vm update shop --backups-from crimson")
+    assert "(backups: 1, old disks: 1)" in output and "unchanged" not in output
     moved = declared(AtTransfer.FOLLOWS, AtTransfer.ON_REQUEST)
     assert await tables_naming(cluster, "indigo") == moved
 
@@ -101,14 +111,49 @@ async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> No
     await cluster.run("volume update data --deletion-protection")
     await cluster.run("policy delete hold")
     ended = {"tokens", "backup_operations"}  # Revoked tokens and finished operations expire.
+    assert "quota" in await remove(cluster, "crimson")
     for tenant in ("crimson", "indigo"):
-        await remove(cluster, tenant)
+        assert not await remove(cluster, tenant)
         await cluster.until(lambda: not cluster.state.deleted_vms)
         assert "nothing was found" in await cluster.run(f"tenant show {tenant}")
         assert await tables_naming(cluster, tenant) <= declared(AtRemoval.HISTORY) | ended
     assert cluster.state.pools["ours"].spec.quotas_mib == {"lab": 7}
     assert cluster.state.device_classes["dongle"].spec.tenants == ("lab",)
     assert [vm.name for vm in cluster.state.vms.values()] == ["shop"]
+
+
+async def test_a_plan_runs_to_its_end_while_a_node_is_down(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.client.upload_image(cluster.root / "tiny.img", "own", "1", tenant="crimson")
+    small = f"--image own:1 --memory 64MiB --disk 2MiB {TEAM}"
+    await cluster.run(f"vm create far --node node2 --volume data,size=1MiB {small}")
+    await cluster.run(f"vm create near --node node1 {small}")
+    await cluster.run(f"volume create spare --size 1MiB {TEAM}", node="node2")
+    await cluster.run(f"network create back --subnet 10.20.0.0/24 {TEAM}")
+    await cluster.run("vm backup create far")
+    await cluster.replicate("near")
+    await cluster.lose("node2")
+    assert "on node2; node node2 has been unreachable" in await cluster.run("tenant show crimson")
+    assert await remove(cluster, "crimson") == ["vm", "volume", "volume", "backups", "image"]
+    assert cluster.state.vm("near") is None
+    await cluster.bring_back("node2")
+    await cluster.run("vm backup schedule set all --vm far --every 1d --keep-last 1")
+    plan = await cluster.run("tenant plan-removal crimson")
+    assert "STAYS: backups far" in plan and "unreachable" not in plan
+
+
+async def test_data_lost_is_advised_only_where_it_works(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("shop")
+    await cluster.run("vm backup create shop")
+    await cluster.run("vm update shop --tenant indigo")
+    await cluster.run("vm stop shop --force")
+    cluster.files("shop")[0].unlink()
+    (backup,) = await cluster.client.vm_backups()
+    token = await cluster.client.create_token("former", Role.ADMIN, tenants=["default"])
+    delete = f"vm backup delete shop {backup.id}"
+    refusal = await cluster.run(f"{delete} --data-lost --token {token}", code=None)
+    assert "still needed" in refusal and "--data-lost" not in refusal
+    assert "--data-lost deletes" in await cluster.run(delete, code=None)
 
 
 async def test_devices_are_limited(cluster: OperatedCluster) -> None:

@@ -21,6 +21,7 @@ from blixard.reconcile.host.autostart import (
     current_boot_record,
     plan_next_starts,
     prune_finished,
+    wait_messages,
     without_vms,
 )
 from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
@@ -188,3 +189,7 @@ async def test_which_tenants_wait_for_a_remote_vm(
     ports = cast("ReconcilePorts", SimpleNamespace(node="n2", state=lambda: state))
     order = ClusterStartOrder(ports, exchange, wait_seconds=3600)
     assert await order.waiting_tenants({"red": 1, "blue": 1}) == waiting
+    messages = wait_messages([vm("app", tenant="red", autostart_order=1)], order.awaited_vms)
+    if peer != "is older":
+        cause = "VM db" if tenant == "red" else "a VM of tenant default"
+        assert f"for {cause} on n1" in messages["app"]
