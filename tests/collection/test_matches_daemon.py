@@ -117,7 +117,7 @@ def test_the_collection_never_imports_the_daemon() -> None:
     assert len(sources) > 15
     for source in sources:
         for line in source.read_text().splitlines():
-            assert not line.startswith(("import blixard", "from blixard")), source
+            assert not re.match(r"(import|from) blixard\b", line), source
 
 
 def test_every_module_has_an_action_plugin_and_a_short_name() -> None:
@@ -144,7 +144,7 @@ def test_role_defaults_match_the_argument_specs(role: str) -> None:
 
 WITHOUT_A_MODULE = {
     "covered by an Apply method": (
-        "CreateVm UpdateVm StartVm StopVm DeleteVm PauseVm ResumeVm RestartVm CloneVm RenameVm "
+        "CreateVm UpdateVm StopVm DeleteVm PauseVm ResumeVm RestartVm CloneVm RenameVm "
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),

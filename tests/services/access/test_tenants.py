@@ -106,6 +106,7 @@ async def test_resource_of_another_tenant_looks_like_a_missing_one(
     """The two errors differ only in the name."""
     fill = {
         "snapshot": "s",
+        "image": "tiny:1",
         "new_name": "fresh",
         "on": ("*",),
         "version": "1",
