@@ -48,7 +48,7 @@ def record_old_disk(
     :param volumes: the names of the volumes.
     """
     names = {state.volumes[name].uuid: name for name in sorted(volumes)}
-    if root := awaited_roots(state.old_disks).get((vm.uuid, node)):
+    if vm.root_epoch is not UNSET and (root := awaited_roots(state.old_disks).get((vm.uuid, node))):
         # The VM's paths still hold the former root disk, for which two records would compete.
         return _put(state, _with_volumes(state, root, names))
     if node == vm.node and (unused := state.old_disks.get(vm.returning_to)) is not None:
