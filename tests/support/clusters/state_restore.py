@@ -10,6 +10,7 @@ import pytest
 
 from blixard.daemon.cluster.force_new_cluster import prepare_from_backup
 from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.joining.rejoin import rejoin
 from blixard.daemon.pause_request import REQUEST_FILE
 from blixard.model.replicated.members import MemberRole
 from blixard.state.cluster import ClusterState
@@ -72,9 +73,11 @@ class RaftRestore:
         restore_log(self.cluster["node1"], self.backup)
 
     async def _rejoin(self, name: str) -> None:
-        forget_cluster(self.cluster[name])
-        await self.cluster[name].start()
-        await self.cluster.join(name, MemberRole.LEARNER)
+        cluster, host = self.cluster, self.cluster[name]
+        shutil.rmtree(host.data_dir / "raft")
+        token, _ = await cluster.client.create_enrolment(role=MemberRole.LEARNER)
+        await rejoin(host.load_settings(), [cluster["node1"].daemon.addresses["https"]], token)
+        await cluster.bring_back(name)
 
 
 class RolledBackLogs(RaftRestore):
