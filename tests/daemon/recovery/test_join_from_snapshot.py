@@ -24,3 +24,16 @@ async def test_a_new_node_follows_a_leader_that_joined_after_the_snapshot(
     await cluster.client.transfer_leadership("node2")
     await cluster.add_hosts("node3")
     assert set(cluster["node3"].context.state.members) == set(cluster.hosts)
+
+
+async def test_a_node_that_missed_the_leaders_join_follows_an_older_leader(
+    cluster: OperatedCluster,
+) -> None:
+    """The remedy in troubleshooting.md."""
+    await cluster.add_hosts("node2")
+    await cluster["node2"].stop()
+    await cluster.add_hosts("node3", role=MemberRole.VOTER)
+    await cluster.client.transfer_leadership("node3")
+    await cluster["node2"].start()
+    await cluster.run("cluster transfer node1")
+    await cluster.until(lambda: "node3" in cluster["node2"].context.state.members)
