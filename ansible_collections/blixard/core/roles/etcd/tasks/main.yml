@@ -19,7 +19,7 @@
 - name: Choose the hosts that become members
   ansible.builtin.set_fact:
     blixard_etcd_newcomers: >-
-      {{ (blixard_etcd_emptied + blixard_etcd_further[:blixard_etcd_free | int]) | map(attribute='host') }}
+      {{ (blixard_etcd_emptied + blixard_etcd_further[: blixard_etcd_free | int]) | map(attribute='host') }}
     blixard_etcd_staying: "{{ blixard_etcd_present | map(attribute='host') }}"
   run_once: true
 
