@@ -42,9 +42,10 @@ async def restart_and_check(daemon: DaemonProcess) -> list[str]:
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
         recorded = sorted({image.sha256 for image in await client.images()})
+        trashed = [path.rpartition("/")[2] for each in await client.trash() for path in each.paths]
     files = await asyncio.to_thread(image_files, daemon)
-    assert sorted(files) == recorded
-    assert all(files.values())
+    assert sorted(files) == sorted(recorded + trashed)
+    assert all(files[name] for name in recorded)
     assert (
         sorted(manifest.stem for manifest in (daemon.data_dir / "images/manifests").iterdir())
         == recorded
