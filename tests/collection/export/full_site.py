@@ -151,6 +151,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
     limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3}
     paused, directory = {"paused": True}, {"plain_directory": True}
     installed = {"name": "installed", "disk": 1, "memory": 64, "nics": [], "graphics": "none"}
+    static = {"network": "lan", "static_addresses": ["192.0.2.9/24"], "gateways": ["192.0.2.1"]}
     ceph = {
         "ceph_monitors": list(rbd_pool.monitors),
         "ceph_pool": rbd_pool.pool,
@@ -178,6 +179,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         ("vm", {"name": "windows", **WINDOWS, **SHOP}),
         ("vm", {**installed, "cdrom": "disc:1", "devices": ["key"]}),
         ("vm", {"name": "installed", "cdrom": ""}),
+        ("vm", {"name": "server", "image": WEB["image"], "memory": 64, "nics": [static], **SHOP}),
         ("vm_import", {"name": "imported", "path": str(root / "old.ova")}),
         ("volume", {"name": "static", "deletion_protection": True}),
         ("volume", {"name": "logs", "pool": "default"}),
