@@ -65,7 +65,15 @@ def test_viewer_is_offered_no_change_and_no_screen_that_is_denied(ui: Ui) -> Non
     assert "/audit" not in offered
     for route in (*offered, "/hosts/n1", "/backups/schedules"):
         navigate(page, route)
-        expect(page.get_by_role("button", name=CHANGING)).to_have_count(0)
+        buttons = page.get_by_role("button", name=CHANGING)
+        if route == "/access":  # A tenant's menu has one entry that changes nothing.
+            menus = page.get_by_role("button", name=re.compile("^Actions"))
+            menus.first.click()
+            expect(page.get_by_role("menuitem")).to_have_text(["Show resources"])
+            page.keyboard.press("Escape")
+            expect(buttons).to_have_count(menus.count())
+        else:
+            expect(buttons).to_have_count(0)
 
 
 @pytest.mark.slow
