@@ -207,7 +207,7 @@ async def test_a_full_disk_at_any_write_leaves_no_backup(
     def filling(connection: Connection, request: Request, *payload: Any) -> Any:
         nonlocal writes_left
         result = call(connection, request, *payload)
-        is_pack = request.operation is Operation.FINISH_TASK and b"/work/" in request.path
+        is_pack = request.operation is Operation.FINISH_TASK and b"draft-pack" in request.path
         if request.operation is Operation.CREATE or (is_pack and not result[0].is_unfinished):
             writes_left -= 1
             if writes_left < 0:
