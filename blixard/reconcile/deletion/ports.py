@@ -31,7 +31,7 @@ class Storage(NamedTuple):
 class GatePorts:
     """`storage` raises BlixardError without a hypervisor, and is not called for images.
 
-    `audit` is called with the name of an action that the node has taken by itself.
+    `audit` is called with the name of an action that the node has taken without a request.
     """
 
     node: str

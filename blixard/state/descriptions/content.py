@@ -81,16 +81,16 @@ def describe(
     return None
 
 
-def has_same_content(one: Description, other: Description) -> bool:
+def has_same_content(first: Description, second: Description) -> bool:
     """Like `has_same_records`, but also compare the desired power, for which no step waits."""
-    if one.vm and other.vm and one.vm.power is not other.vm.power and not other.vm.deleting:
+    if first.vm and second.vm and first.vm.power is not second.vm.power and not second.vm.deleting:
         return False
-    return has_same_records(one, other)
+    return has_same_records(first, second)
 
 
-def has_same_records(one: Description, other: Description) -> bool:
+def has_same_records(first: Description, second: Description) -> bool:
     """Return whether two descriptions differ only in their versions and in volatile fields."""
-    return _content(one) == _content(other)
+    return _content(first) == _content(second)
 
 
 def shared_tables(state: ClusterState) -> tuple[object, ...]:

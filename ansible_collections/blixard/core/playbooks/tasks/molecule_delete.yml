@@ -20,7 +20,7 @@
       blixard.core.blixard_deleted_vm_info:
       register: retained
 
-    # The retention period ends by itself, so a token that may not purge must not fail the job.
+    # Retained VMs expire anyway, so a token that may not purge must not fail the job.
     - name: Purge the retained VMs
       blixard.core.blixard_deleted_vm:
         name: "{{ item.name }}"
