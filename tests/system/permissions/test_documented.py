@@ -107,6 +107,10 @@ PROMISES = {
     "::test_a_policy_on_a_list_method_applies_to_its_kind",
     "`blixard vm history`": "services/audit/test_vm_history.py"
     "::test_history_is_limited_to_what_the_caller_sees",
+    "starts at the transfer": "services/audit/test_vm_history.py"
+    "::test_history_is_limited_to_what_the_caller_sees",
+    "A limit of 0": "services/access/test_quotas.py"
+    "::test_tenants_without_a_quota_have_the_default_quota",
     "A client certificate works like a token": CERTIFICATE,
     "is listed and revoked with the tokens": CERTIFICATE,
     "Web pages cannot call": "daemon/access/test_client_certificates.py"
