@@ -33,7 +33,7 @@ async def rebuild(
     grace: Grace = None,
     wait_timeout: Timeout = None,
 ) -> None:
-    """Give a VM a new root disk from another image.
+    """Replace a VM's root disk with a disk from another image.
 
     The VM keeps its identity, addresses, volumes and backups. A running guest is shut down and
     started again. The former root disk becomes an old disk, to which the VM can return.
