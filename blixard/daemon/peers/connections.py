@@ -31,6 +31,7 @@ from blixard.daemon.migration.native_tls import NativeTlsMigrations
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.daemon.node import Node
 from blixard.daemon.peers.calls import PeerCalls
+from blixard.daemon.peers.missed_members import MissedMembers
 from blixard.daemon.peers.relay import RelayTransport
 from blixard.daemon.peers.tcp_paths import watch_tcp_paths
 from blixard.daemon.replication.transport import TunnelReplicationTransport
@@ -127,6 +128,7 @@ class PeerConnections:
         settings = self._settings = node.settings
         self._initial_members = initial_members
         self._initial_addresses = {member.id: member.address for member in initial_members}
+        self._missed_members = MissedMembers()
         # Copy the identity and the incarnation now, because a stopped engine no longer provides
         # them. This object outlives the engine, since a leader needs these connections to transfer
         # leadership while its engine stops. The incarnation is a number that increases with each
@@ -229,6 +231,7 @@ class PeerConnections:
         self._spawn(self._watch_own_address(), "this host's address")
         if not self._node.engine.identity.agent:  # an agent contacts the members anyway
             self._spawn(self._announce_to_peers(), "greetings")
+            self._spawn(self._find_missed_members(), "missed members")
         self._spawn(self._calls.run_probes(), "transports")
 
     def build_router(self, pipeline: Pipeline) -> Router:
@@ -362,7 +365,19 @@ class PeerConnections:
         is_initial = any(
             (each.name, each.id) == (name, member_id) for each in self._initial_members
         )
-        return predates_join and is_initial and member_id not in removed
+        return member_id not in removed and (
+            (predates_join and is_initial) or self._missed_members.confirm(name, member_id)
+        )
+
+    async def _find_missed_members(self) -> None:
+        def members_to_ask() -> list[str]:
+            if self._node.engine.status().leader:
+                return []  # The leader's log brings the new members.
+            members = self._node.state.members.values()
+            return [member.name for member in members if member.id != self._identity.number]
+
+        with suppress(BlixardError):  # the log is closed: this node is stopping
+            await self._missed_members.run(members_to_ask, self.call_peer)
 
     def _has_recent_join(self) -> bool:
         since_ms = (time.time() - 2 * FIRST_CALL_SECONDS) * 1000
@@ -390,7 +405,11 @@ class PeerConnections:
 
     def _address_of(self, member_id: int) -> str:
         member = self._node.state.member_by_id(member_id)
-        return self._initial_addresses.get(member_id, "") if member is None else member.address
+        if member is not None:
+            return member.address
+        return self._missed_members.address_of(member_id) or self._initial_addresses.get(
+            member_id, ""
+        )
 
     def _any_peer_host(self) -> str | None:
         """Return the host of another member, or None."""

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 
 from blixard.daemon.cluster.force_new_cluster import prepare_from_backup
 from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.peers.missed_members import MissedMembers
+from blixard.model.base import Value
+from blixard.model.cluster import Member
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
+from blixard.model.requests import ListMembersReply
 from tests.support.clusters.operated import OperatedCluster
 
 
@@ -26,14 +32,32 @@ async def test_a_new_node_follows_a_leader_that_joined_after_the_snapshot(
     assert set(cluster["node3"].context.state.members) == set(cluster.hosts)
 
 
-async def test_a_node_that_missed_the_leaders_join_follows_an_older_leader(
+async def test_a_node_that_missed_the_leaders_join_follows_that_leader(
     cluster: OperatedCluster,
 ) -> None:
-    """The remedy in troubleshooting.md."""
     await cluster.add_hosts("node2")
     await cluster["node2"].stop()
     await cluster.add_hosts("node3", role=MemberRole.VOTER)
     await cluster.client.transfer_leadership("node3")
     await cluster["node2"].start()
-    await cluster.run("cluster transfer node1")
     await cluster.until(lambda: "node3" in cluster["node2"].context.state.members)
+    assert (await cluster.client.members()).leader == "node3"
+
+
+async def test_only_a_caller_that_a_member_lists_is_confirmed() -> None:
+    missed, answered = MissedMembers(), asyncio.Event()
+
+    async def call_peer(name: str, request: Value) -> Value:
+        if name == "unreachable":
+            raise BlixardError(Code.UNAVAILABLE, "no connection")
+        answered.set()
+        return ListMembersReply(members=(Member(name="node3", id=3),))
+
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(missed.run(lambda: ["unreachable", "node1"], call_peer))
+        assert not missed.confirm("node3", 3)
+        await answered.wait()
+        task.cancel()
+    assert missed.confirm("node3", 3)
+    assert not missed.confirm("node3", 4)
+    assert not missed.confirm("node4", 3)

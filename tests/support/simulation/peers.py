@@ -18,6 +18,7 @@ from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.daemon.node import Node
 from blixard.daemon.peers.connections import DeferredNetwork, PeerConnections
+from blixard.daemon.peers.missed_members import MissedMembers
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import TransportStatusReply
@@ -96,6 +97,7 @@ class Peers(PeerConnections):
         self._incarnation = node.engine.identity.incarnation
         self._initial_members = initial_members
         self._initial_addresses = {member.id: member.address for member in initial_members}
+        self._missed_members = MissedMembers()
         self._tasks, self.on_removal, self.on_address_change, self.on_paths_change = [], [], [], []
         self.address = node.settings.cluster.bind_address
         self.addresses = AddressBook(self._address_of)
@@ -109,6 +111,7 @@ class Peers(PeerConnections):
 
     async def open(self, network: DeferredNetwork, new_listener: object) -> None:
         network.delegate = self.host.cluster.listening[self.address] = self
+        self._spawn(self._find_missed_members(), "missed members")
 
     async def close(self) -> None:
         await cancel_all(*self._tasks)
