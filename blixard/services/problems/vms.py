@@ -103,10 +103,8 @@ def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
         if is_on(vm, state.operations) or vm.state is VmState.FAILED:
             yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_UNREACHABLE
     elif _is_down(facts, vm):
-        if has_ha:
-            yield ProblemKind.HA_VM_DOWN
-        elif not lost_disks(vm):  # VM_DISK_LOST has the same cause and remedy.
-            yield ProblemKind.VM_DOWN
+        if not lost_disks(vm):  # VM_DISK_LOST has the same cause and remedy.
+            yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_DOWN
     elif vm.state is not VmState.CREATING and not (lost_disks(vm) or lost_firmware(vm)):
         yield from _classify_working(facts, vm)
     if known_damage(vm):
@@ -161,9 +159,6 @@ def _outage(facts: Facts, vm: VmRecord) -> _Explanation:
     if vm.current_handover or (vm.recovering and not (fault or has_failed)):
         return _Explanation("is failing over", vm.report.message, wait)
     predicate = "has failed" if has_failed else f"cannot run on node {vm.node}"
-    if lost_disks(vm):  # The VM's own message only refers to this problem's remedy.
-        detail = fault or describe_damage(known_damage(vm))
-        return _Explanation(predicate, detail, loss_remedy(facts, vm))
     return _Explanation(predicate, fault or vm.report.message, remedies.for_down_guest(facts, vm))
 
 

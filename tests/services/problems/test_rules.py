@@ -569,6 +569,7 @@ def test_pause_of_a_host_is_a_problem_only_if_it_recurs() -> None:
     assert "reduce the load" in problem.remedy
 
 
-def test_a_vm_that_failed_for_a_lost_disk_has_one_problem() -> None:
-    problems = after(without_ha, FAILED, lose_root_disk).problems()
+@pytest.mark.parametrize("steps", [[], [without_ha]], ids=["ha", "plain"])
+def test_a_vm_that_failed_for_a_lost_disk_has_one_problem(steps: list[Step]) -> None:
+    problems = after(*steps, FAILED, lose_root_disk).problems()
     assert [problem.kind for problem in problems] == ["vm_disk_lost"]
