@@ -103,6 +103,16 @@ def test_daylight_saving_time_neither_skips_nor_repeats_a_backup(
     assert world.run(f"2026-{until}") == start_times
 
 
+def test_newly_labelled_vm_is_backed_up_at_once_unless_it_is_new() -> None:
+    for created, expected in (("2026-06-01", ["01 10:00"]), ("2026-06-01 09:00", [])):
+        world = World("2026-06-01", at=("02:00",), all_vms=False, labels={"tier": "db"})
+        assert world.run("2026-06-01 10:00") == []
+        vm = world.state.vms["web1"]
+        vm = replace(vm, spec=replace(vm.spec, labels={"tier": "db"}), created_at_ms=ms(created))
+        world.state = replace(world.state, vms=world.state.vms.insert("web1", vm))
+        assert world.run("2026-06-01 11:00") == expected
+
+
 def test_a_node_that_was_off_catches_up_once() -> None:
     world = World("2026-06-01", at=("02:00",))
     world.run("2026-06-01 03:00")
