@@ -13,9 +13,13 @@ pytestmark = pytest.mark.slow
 CONFTEST = """
 def pytest_addoption(parser):
     parser.addoption("--long", action="store_true")
-    parser.addoption("--seed")
+    parser.addoption("--seed", type=int)
+def pytest_itemcollected(item):
+    if item.name != "test_in_ci":
+        item.add_marker("long")
 """
-PASSING = "def test_one(): pass\ndef test_two(): pass\n"
+IN_CI = "def test_in_ci(): assert False\n"
+PASSING = f"def test_one(): pass\ndef test_two(): pass\n{IN_CI}"
 
 
 class Checkout:
@@ -54,7 +58,9 @@ class Checkout:
 
 def test_a_run_repeats_only_what_has_not_passed_with_this_code(tmp_path: Path) -> None:
     skipping = "import pytest\ndef test_one(): pytest.skip()\n"
-    checkout = Checkout(tmp_path, a=PASSING, b="def test_one(): assert False\n", c=skipping)
+    checkout = Checkout(
+        tmp_path, a=PASSING, b="def test_one(): assert False\n", c=skipping, d=IN_CI
+    )
     expected = {"a": ("passed", checkout.commit), "b": ("failed", "-"), "c": ("skipped", "-")}
     assert (checkout.run(), checkout.rows) == (1, expected)
     assert (checkout.run(), checkout.rows, checkout.started) == (1, expected, ["b", "c"])

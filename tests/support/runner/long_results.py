@@ -36,7 +36,7 @@ def load(path: Path) -> dict[str, Result]:
     return msgspec.json.decode(path.read_bytes(), type=dict[str, Result]) if path.exists() else {}
 
 
-def save(path: Path, results: Mapping[str, Result]) -> None:
+def save(path: Path, results: object) -> None:
     """Replace the stored results atomically, because the run can be killed at any time."""
     path.parent.mkdir(parents=True, exist_ok=True)
     draft = path.with_suffix(".new")

@@ -1,4 +1,4 @@
-"""Runs all tests, one file at a time, and resumes where an earlier run of the same commit ended.
+"""Runs the tests that CI omits, file by file, and resumes an earlier run of the same commit.
 
 Further options go to pytest. They can deselect tests, so the results of such a run are not stored.
 """
@@ -6,17 +6,15 @@ Further options go to pytest. They can deselect tests, so the results of such a 
 from __future__ import annotations
 
 import argparse
-import hashlib
 import math
 import os
 import random
+import re
 import shlex
-import signal
 import subprocess
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
 from xml.etree import ElementTree
@@ -25,11 +23,12 @@ import pytest
 
 from tests.support.runner import long_results
 from tests.support.runner.long_results import Outcome, Result
+from tests.support.runner.processes import PYTEST, current_commit, interrupt_on_signals, run
 
 RESULTS = Path(".cache/long/results.json")
 _JUNIT = RESULTS.with_name("junit.xml")
 _REAL_HOST = "tests/system/real_host/"
-_TEARDOWN_SECONDS = 300
+_PYTEST = (*PYTEST, "-q", "--beyond-ci")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -39,7 +38,7 @@ def main(arguments: Sequence[str]) -> int:
     pytest_options = rest[len(paths) :]
     commands = [] if rest else options.command
     names = [*_test_files(paths or ["tests"]), *commands]
-    commit = _commit()
+    commit = current_commit()
     results = {} if pytest_options else long_results.load(RESULTS)
     deadline = time.monotonic() + options.minutes * 60
     seed = options.seed or random.SystemRandom().randrange(1, 2**31)
@@ -51,7 +50,7 @@ def main(arguments: Sequence[str]) -> int:
         print(f"\n== {name} ({number} of {len(due)}, seed {seed})", flush=True)
         started_at = time.time()
         if name in commands:
-            outcome, skipped = _outcome(_run(shlex.split(name), deadline)), 0
+            outcome, skipped = _outcome(run(shlex.split(name), deadline)), 0
         else:
             outcome, skipped = _run_file(name, [f"--seed={seed}", *pytest_options], deadline)
         passed_earlier = results[name].passed_commit if name in results else ""
@@ -88,35 +87,20 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _test_files(paths: Sequence[str]) -> list[str]:
-    """Return the files of each path. Files with long tests come first, because CI runs the rest."""
-    files: list[Path] = []
-    for path in map(Path, paths):
-        found = [path] if path.is_file() else sorted(path.rglob("test_*.py"))
-        if not found:
-            sys.exit(f"{path} has no test files: name a file or directory, and use -k for one test")
-        files += sorted(found, key=lambda file: b"mark.long" not in file.read_bytes())
-    return list(dict.fromkeys(map(os.path.relpath, files)))
-
-
-def _commit() -> str:
-    """Return the commit, followed by a digest of the uncommitted changes if there are any."""
-
-    def git(*arguments: str) -> bytes:
-        return subprocess.run(["git", *arguments], capture_output=True, check=False).stdout
-
-    commit = git("rev-parse", "--short=8", "HEAD").decode().strip() or "no-git"
-    untracked = os.fsdecode(git("ls-files", "-z", "--others", "--exclude-standard")).split("\0")
-    changes = git("diff", "HEAD") + git("hash-object", "--", *filter(os.path.isfile, untracked))
-    return f"{commit}+{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
+    """Return the files below the paths that have tests beyond those of CI."""
+    command = [*_PYTEST, "--collect-only", *paths]
+    listed = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
+    if listed.returncode or any("::" in path for path in paths):
+        sys.exit(f"{listed.stdout}\nname files or directories with long tests; -k selects one test")
+    return list(dict.fromkeys(re.findall(r"(?m)^(\S+\.py)::", listed.stdout)))
 
 
 def _run_file(file: str, options: Sequence[str], deadline: float) -> tuple[Outcome, int]:
     """Return the outcome of a test file, and the number of skipped tests."""
     # The image is built here, so that the build does not count against a test's time limit.
-    status = _run(["scripts/real-host", "build"], deadline) if file.startswith(_REAL_HOST) else 0
+    status = run(["scripts/real-host", "build"], deadline) if file.startswith(_REAL_HOST) else 0
     if status == 0:
-        command = [sys.executable, "-m", "pytest", "-q", "--long", f"--junitxml={_JUNIT}"]
-        status = _run([*command, file, *options], deadline)
+        status = run([*_PYTEST, f"--junitxml={_JUNIT}", file, *options], deadline)
     if status not in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED):
         return _outcome(status), 0
     counts = ElementTree.parse(_JUNIT).getroot()[0].attrib
@@ -128,21 +112,6 @@ def _outcome(status: int | None) -> Outcome:
     return {None: Outcome.INTERRUPTED, 0: Outcome.PASSED}.get(status, Outcome.FAILED)
 
 
-def _run(command: Sequence[str], deadline: float) -> int | None:
-    """Return the command's exit status, or None after the deadline or Ctrl-C."""
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL, process_group=0) as process:
-        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):
-            return process.wait(deadline - time.monotonic())
-        # After SIGINT, the fixtures still remove their labs and guests.
-        os.killpg(process.pid, signal.SIGINT)
-        try:
-            process.wait(_TEARDOWN_SECONDS)
-        except (subprocess.TimeoutExpired, KeyboardInterrupt):
-            os.killpg(process.pid, signal.SIGKILL)
-    return None
-
-
 if __name__ == "__main__":
-    for ending in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(ending, signal.default_int_handler)
+    interrupt_on_signals()
     sys.exit(main(sys.argv[1:]))
