@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from packaging.version import Version
 
-from scripts.release.deb import debian_version
+from scripts.release.deb import PYTHONS, debian_version
 from tests.docs.test_pages import links
 from tests.support.programs.daemon import ROOT
 
@@ -46,7 +46,7 @@ def test_package_has_the_web_libraries_and_no_trace_of_the_build(
     package: Path, tmp_path: Path
 ) -> None:
     subprocess.run(["dpkg-deb", "--raw-extract", package, tmp_path / "root"], check=True)
-    assert len(list(tmp_path.rglob("blixard/web/vendor/libraries.json"))) == 2
+    assert len(list(tmp_path.rglob("blixard/web/vendor/libraries.json"))) == len(PYTHONS)
     assert not list(tmp_path.rglob("direct_url.json"))
     search = ["grep", "-rlF", "-e", f"{ROOT}/.cache", "-e", "/blixard-deb-", tmp_path]
     assert subprocess.run(search, check=False).returncode == 1
