@@ -44,9 +44,9 @@ echo '{key}' >~{user}/.ssh/authorized_keys
 """
 
 
-def tutorial_steps() -> dict[int, str]:
+def tutorial_steps(checkout: Path = ROOT) -> dict[int, str]:
     """Return the code blocks of each numbered section as a shell script."""
-    text = (ROOT / "docs/getting-started/tutorial.md").read_text()
+    text = (checkout / "docs/getting-started/tutorial.md").read_text()
     assert not re.search(r"^    |```", BLOCK.sub("", text), re.MULTILINE), "a block is not run"
     introduction, *sections = re.split(r"^## \d+\. ", text, flags=re.MULTILINE)
     assert not BLOCK.search(introduction), "a block is not run"
@@ -69,11 +69,15 @@ class Reader:
         self.subnet = f"10.213.{(lab.directory / 'number').read_text().strip()}"
         self.guest_address = f"{self.subnet}.150"
 
-    def start(self, step: int) -> subprocess.Popen[str]:
-        """Start a step in a shell that has the variables of the earlier steps."""
-        steps = tutorial_steps()
+    def start(self, step: int, commands: str = "") -> subprocess.Popen[str]:
+        """Start a step in a shell that has the variables of the earlier steps.
+
+        :param commands: a script to run instead of the step's own commands.
+        """
+        steps = tutorial_steps(self.checkout)
         earlier = "".join(steps[number] for number in range(1, step))
-        script = "".join(re.findall(r"^(?:\.|export) .*\n", earlier, re.MULTILINE)) + steps[step]
+        script = "".join(re.findall(r"^(?:\.|export) .*\n", earlier, re.MULTILINE))
+        script += commands or steps[step]
         script = re.sub(r"\broot\b", self.user, script).replace(EXAMPLE_ADDRESS, self.guest_address)
         # pip and npm need this machine's settings for their registries.
         kept = re.compile(r"(PIP|SSL_CERT|NPM_CONFIG|NODE)_.*|(https?|no)_proxy", re.IGNORECASE)
@@ -96,10 +100,10 @@ class Reader:
             text=True,
         )
 
-    def run(self, step: int) -> str:
+    def run(self, step: int, commands: str = "") -> str:
         """Run a step, and return its output."""
         output = ""
-        with self.start(step) as shell:
+        with self.start(step, commands) as shell:
             assert shell.stdin and shell.stdout
             shell.stdin.close()
             for line in shell.stdout:

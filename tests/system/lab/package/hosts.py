@@ -13,8 +13,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
+from tests.support.waiting import wait_until
 
 BIN = Path(sys.executable).parent
 HEARTBEAT = """#!/bin/sh
@@ -130,6 +132,17 @@ class Hosts:
         """Return the state of each member of node1's cluster."""
         status = json.loads(self.run("node1", "blixard cluster status --output json"))
         return [member["state"] for member in status["members"]]
+
+    def wait_upgraded(self, package: Path) -> None:
+        """Wait until three ready members have the package's version and its feature level."""
+
+        def status() -> Any:
+            return json.loads(self.run("node1", "blixard cluster status --output json"))
+
+        # Until the version is set, only the level distinguishes this code from the last release.
+        wait_until(lambda: status()["level"] == FEATURE_LEVEL, "the new feature level is enabled")
+        assert {member["version"] for member in status()["members"]} == {package.name.split("_")[1]}
+        assert self.member_states() == ["ready"] * 3
 
     def _ansible(self, program: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
         with self._start(program, *arguments) as process:

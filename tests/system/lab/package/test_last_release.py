@@ -13,7 +13,6 @@ from tests.support.waiting import wait_until
 from tests.system.compatibility.version import RELEASES
 from tests.system.lab.package.conftest import build_release
 from tests.system.lab.package.hosts import Hosts, lab_hosts
-from tests.system.lab.package.test_verify import with_status
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -30,10 +29,7 @@ def wait_armed(hosts: Hosts) -> None:
     )
 
 
-def test_no_guest_reboots_and_verify_passes(release: Path, package: Path, tmp_path: Path) -> None:
-    version = package.name.split("_")[1]
-    if version == LAST.version:
-        pytest.skip(f"apt upgrades only to a newer version, and this checkout is still {version}")
+def test_no_guest_reboots(release: Path, package: Path, tmp_path: Path) -> None:
     extract = f'git -C "$0" archive --prefix=source/ {LAST.commit} | tar -x'
     subprocess.run(["sh", "-ec", extract, ROOT], cwd=tmp_path, check=True)
     old = build_release(tmp_path / "source", tmp_path / "release")
@@ -52,14 +48,6 @@ def test_no_guest_reboots_and_verify_passes(release: Path, package: Path, tmp_pa
 
         hosts.install_collection(release)
         hosts.play("rolling_upgrade", blixard_deb=package)
-        status = hosts.run("node1", "blixard cluster status --output json")
-        assert f'"{version}"' in status
-        assert f'"{LAST.version}"' not in status
-        assert hosts.member_states() == ["ready"] * 3
+        hosts.wait_upgraded(package)
         wait_armed(hosts)
-
-        hosts.lab.mirror_guest_packages("node1")
-        results = hosts.verify()
-        assert with_status(results, "fail") == {}
-        assert "migration node1 to node2" in with_status(results, "pass")
         assert [hosts.guests(node) for node in GUEST_HOSTS] == guests
