@@ -7,12 +7,19 @@ import pytest
 from blixard.model.operation import DataPath
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.system.lab.road.__main__ import run_migrations
+from tests.system.soak.__main__ import GUESTS, soak
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 
-@pytest.mark.parametrize("data_path", DataPath)
-def test_connection_survives_migrations_around_the_cluster(data_path: DataPath) -> None:
-    report = run_migrations(3, data_path=data_path)
+def test_connections_survive_a_round_of_drains() -> None:
+    report = soak(3)
+    assert len(report.seconds) == 3
+    assert report.migrations >= GUESTS, "each guest has left a node"
+    assert report.writes >= GUESTS * 3
+
+
+def test_connection_survives_migrations_through_the_tunnel() -> None:
+    report = run_migrations(3, data_path=DataPath.TUNNEL)
     assert len(report.downtimes) == 3
     assert report.writes >= 3 * 3

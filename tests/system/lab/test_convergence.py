@@ -15,7 +15,7 @@ from tests.system.lab.moves import files_guest, slow_link
 from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment, lab_environment
 from tests.system.lab.moves.guest import Logs
 
-pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.benchmark, pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(7200)]
 
 NAME = "busy"
 WAIT_SECONDS = 900

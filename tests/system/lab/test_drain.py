@@ -1,4 +1,4 @@
-"""Runs a sample of `python -m tests.system.lab.drains`, and tests its reporting."""
+"""Runs the scenarios of `python -m tests.system.lab.drains`, and tests its reporting."""
 
 from __future__ import annotations
 
@@ -10,8 +10,6 @@ from tests.system.lab.drains import __main__ as command
 from tests.system.lab.drains.nodes import reset_cluster
 from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
-SAMPLE = ("coordinator", "starting", "complete")
-
 
 @pytest.fixture(scope="module")
 def env() -> Iterator[LabEnvironment]:
@@ -22,7 +20,8 @@ def env() -> Iterator[LabEnvironment]:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3600)  # building the base image takes minutes, once
-@pytest.mark.parametrize("name", SAMPLE)
+@pytest.mark.rotating(3)
+@pytest.mark.parametrize("name", command.SCENARIOS)
 def test_drain_scenario_passes(env: LabEnvironment, name: str) -> None:
     try:
         assert command.SCENARIOS[name].run(env)

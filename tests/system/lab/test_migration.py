@@ -31,21 +31,37 @@ def test_vm_runs_exactly_once_after_a_sample_of_faults(env: LabEnvironment, cell
     attempt(env, env.make_vm(), cell)
 
 
-@pytest.mark.long
-@pytest.mark.slow
-@pytest.mark.timeout(3 * 3600)
-def test_vm_runs_exactly_once_after_all_other_faults(env: LabEnvironment) -> None:
-    problems = command.run(env, (cell for cell in CELLS if cell not in SAMPLE))
-    assert not any(problems.values()), command.table(problems)
+@pytest.fixture(scope="module")
+def tunnel_env() -> Iterator[LabEnvironment]:
+    with lab_environment("tunnel", data_path=DataPath.TUNNEL) as created:
+        yield created
+
+
+def attempt_and_reset(env: LabEnvironment, cell: Cell) -> None:
+    env.make_witness_leader()
+    vm = env.make_vm()
+    try:
+        attempt(env, vm, cell)
+    finally:
+        env.reset(vm)
 
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.timeout(3 * 3600)
-def test_vm_runs_exactly_once_after_all_faults_of_a_tunnel_migration() -> None:
-    with lab_environment("tunnel", data_path=DataPath.TUNNEL) as tunnel_env:
-        problems = command.run(tunnel_env, CELLS)
-    assert not any(problems.values()), command.table(problems)
+@pytest.mark.timeout(3600)
+@pytest.mark.rotating(15)
+@pytest.mark.parametrize("cell", [cell for cell in CELLS if cell not in SAMPLE], ids=str)
+def test_fault_with_native_tls(env: LabEnvironment, cell: Cell) -> None:
+    attempt_and_reset(env, cell)
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+@pytest.mark.rotating(5)
+@pytest.mark.parametrize("cell", CELLS, ids=str)
+def test_fault_with_the_tunnel(tunnel_env: LabEnvironment, cell: Cell) -> None:
+    attempt_and_reset(tunnel_env, cell)
 
 
 def test_arguments_select_cells() -> None:

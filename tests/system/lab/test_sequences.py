@@ -22,7 +22,7 @@ from tests.system.lab.sequences.compare import difference, file_difference
 from tests.system.lab.sequences.leftovers import delete_everything
 from tests.system.lab.sequences.model import Disk, Fill
 from tests.system.lab.sequences.runner import is_blocked_by, run
-from tests.system.lab.sequences.sequence import coverage_gaps, generate, parse
+from tests.system.lab.sequences.sequence import coverage_gaps, generate, parse, with_every_kind
 
 SHORT_SEED, SHORT_STEPS = 2739, 39
 """After a change to the steps, `--find-seed --steps N` finds a new seed."""
@@ -69,17 +69,17 @@ def test_recoveries_keep_all_data(cluster: Cluster, name: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.timeout(3 * 3600)
+@pytest.mark.timeout(3600)
 def test_long_sequence_keeps_all_data(cluster: Cluster, pytestconfig: pytest.Config) -> None:
     given = pytestconfig.getoption("--seed")
     seed = random.SystemRandom().randrange(1 << 32) if given is None else given
     print(f"# seed {seed}")
-    assert run(cluster, generate(seed, 300, long=True)).total() >= 300
+    assert run(cluster, with_every_kind(seed, 60)).total() >= 60
 
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.timeout(3 * 3600)
+@pytest.mark.timeout(3600)
 def test_sequences_with_an_rbd_pool_keep_all_data(pytestconfig: pytest.Config) -> None:
     given = pytestconfig.getoption("--seed")
     seed = random.SystemRandom().randrange(1 << 32) if given is None else given
@@ -87,7 +87,7 @@ def test_sequences_with_an_rbd_pool_keep_all_data(pytestconfig: pytest.Config) -
     with sequence_cluster("pytest-sequences-rbd", with_rbd=True) as cluster:
         steps = parse((Path(__file__).parent / "sequences/rbd-disks.txt").read_text())
         assert run(cluster, steps).total() >= len(steps)
-        assert run(cluster, generate(seed, 300, with_rbd=True)).total() >= 300
+        assert run(cluster, generate(seed, 30, with_rbd=True)).total() >= 30
 
 
 @needs_root

@@ -16,7 +16,8 @@ import argparse
 import signal
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -25,7 +26,7 @@ from tests.system.lab.checkpoints.attempt import CELLS, Cell, attempt
 from tests.system.lab.checkpoints.filesystems import prepare_host, shared_store
 from tests.system.lab.checkpoints.guest import boot_sector
 from tests.system.lab.checkpoints.vm_under_test import IMAGE
-from tests.system.lab.moves.cluster import lab_environment
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
 RELEASES = "trixie,bookworm"
 
@@ -51,9 +52,9 @@ def select_cells(args: Sequence[str]) -> list[Cell]:
     return [cell for cell in CELLS if not args or {*cell, str(cell)} & set(args)]
 
 
-def run(cells: Iterable[Cell], lab: str = "") -> list[Cell]:
-    """Run the cells and print each result. Return the cells that failed."""
-    failed = []
+@contextmanager
+def cluster_with_store(lab: str = "") -> Iterator[tuple[LabEnvironment, Path]]:
+    """Yield a cluster and the directory of its backup store. `lab` names a running lab."""
     with (
         shared_store() as store,
         lab_environment(
@@ -65,6 +66,13 @@ def run(cells: Iterable[Cell], lab: str = "") -> list[Cell]:
         with NamedTemporaryFile(suffix=".img") as image:
             Path(image.name).write_bytes(boot_sector())
             env.client().upload_image(Path(image.name), IMAGE, "1")
+        yield env, store
+
+
+def run(cells: Iterable[Cell], lab: str = "") -> list[Cell]:
+    """Run the cells and print each result. Return the cells that failed."""
+    failed = []
+    with cluster_with_store(lab) as (env, store):
         for cell in cells:
             started = time.monotonic()
             try:

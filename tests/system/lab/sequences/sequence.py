@@ -78,6 +78,21 @@ def generate(seed: int, count: int, *, long: bool = False, with_rbd: bool = Fals
     return list(islice(_random_steps(Random(seed), KINDS + LONG_KINDS * long, pools), count))
 
 
+def with_every_kind(seed: int, count: int) -> list[Step]:
+    """Return a random sequence in which a step of every kind succeeds."""
+    random = Random(seed)
+    for _ in range(1000):
+        steps = generate(random.getrandbits(32), count, long=True)
+        model, missing = Model(), set(KINDS + LONG_KINDS)
+        for step in steps:
+            if not step.refusal(model):
+                missing.discard(type(step))
+            advance(model, step)
+        if not missing:
+            return steps
+    raise ValueError(f"{count} steps are too few for every kind")
+
+
 def advance(model: Model, step: Step) -> None:
     """Change the model as the step must change the cluster."""
     if not step.refusal(model):
