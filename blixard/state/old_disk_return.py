@@ -26,6 +26,7 @@ from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools.disks import disks_of
 from blixard.state.replication import former_roots, old_disks
+from blixard.state.replication.last_copies import is_being_removed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
@@ -78,6 +79,8 @@ def return_blocker(
     """Return why the VM cannot return to one of its old disks now, or ''."""
     if old_disk.node not in state.nodes:
         return f"node {old_disk.node} has left the cluster: join that node again first"
+    if state.level >= c.ACTIVITIES_LEVEL and is_being_removed(state, old_disk):
+        return f"old disk {old_disk.id} is being deleted"
     is_fenced = host_is_off or vm.is_handed_over
     action = Action.RETURN_FENCED if host_is_off else Action.RETURN
     if host_is_off and state.level < c.ACTIVITIES_LEVEL:

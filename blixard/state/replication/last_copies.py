@@ -99,6 +99,11 @@ def is_needed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
     return needs_other_copies(vm) or (is_at_risk and is_fallback(state, old_disk))
 
 
+def is_being_removed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
+    """Return whether the node may be deleting the files. It waits while the VM may need them."""
+    return old_disk.deleting and (bool(old_disk.data_lost) or not is_needed(state, old_disk))
+
+
 def vms_with_fallback_on(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the VMs of other nodes that would need an old disk on `node` if they lost a disk."""
     uuids = {

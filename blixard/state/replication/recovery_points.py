@@ -14,7 +14,7 @@ from blixard.model.vm_recovery import OldDiskRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.replication import former_roots
-from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
+from blixard.state.replication.last_copies import disks_at_risk_reason, is_being_removed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.lost_disks import lost_disks
@@ -33,8 +33,7 @@ def recorded_points(state: ClusterState, vm: VmRecord, now_ms: int) -> list[Reco
         _old_disk_point(state, vm, old_disk)
         for old_disk in state.old_disks.values()
         if old_disk.vm == vm.uuid and old_disk.id != vm.returning_to
-        # The node postpones a deletion while the VM may need the old disk.
-        if not old_disk.deleting or (not old_disk.data_lost and is_needed(state, old_disk))
+        if not is_being_removed(state, old_disk)
         # A failover on a shared pool takes the disks along, and leaves only a domain behind.
         if not (old_disk.awaited and vm.location.is_shared)
     )

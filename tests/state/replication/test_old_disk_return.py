@@ -21,6 +21,7 @@ from blixard.services.authz.actions import command_actions
 from blixard.services.validation.version_gate import check_levels
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
+from blixard.state.old_disk_return import return_blocker
 from blixard.state.replication.old_disks import newest_old_disk
 from blixard.state.tables import vms as vm_table
 from tests.state.migration.test_operations import VM, told
@@ -146,3 +147,12 @@ def test_mixed_cluster_keeps_the_earlier_rules(stranded: ClusterState) -> None:
     assert not return_advice(mixed, mixed.vms[VM])
     with pytest.raises(BlixardError):
         check_levels(mixed, r.RecoverVmRequest(name="web1", old_disk="k"), 0)
+
+
+def test_return_cancels_only_a_postponed_deletion(stranded: ClusterState) -> None:
+    vm, old = stranded.vms[VM], replace(stranded.old_disks[key_of(stranded)], deleting=True)
+    at_risk = replace(stranded, level=c.ACTIVITIES_LEVEL)
+    healthy = told(at_risk, replace(SILENT, node="n3", silent=False))
+    assert not return_blocker(at_risk, vm, old, host_is_off=True)
+    for current, deleted in ((healthy, old), (at_risk, replace(old, data_lost=True))):
+        assert "is being deleted" in return_blocker(current, vm, deleted, host_is_off=True)
