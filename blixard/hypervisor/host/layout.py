@@ -294,9 +294,10 @@ class Layout:
         """Return the path of a volume's file."""
         return self.volumes / f"{uuid}.qcow2"
 
-    def incoming_note(self, uuid: str) -> Path:
-        """Return the path of the ID of the migration that is writing a VM's files."""
-        return self.vms.with_name("incoming") / uuid
+    @property
+    def incoming_notes(self) -> Path:
+        """The directory that names the migration of each incoming VM."""
+        return self.vms.with_name("incoming")
 
     def old_disk_directories(self, key: str) -> tuple[Path, Path]:
         """Return the directories for the files and the volumes that a failed-over VM left here."""

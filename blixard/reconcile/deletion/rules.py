@@ -20,6 +20,7 @@ class Cause(Enum):
     EXPIRED = auto()  # A retention has ended, or the node has seen the data's record go away.
     UNRECORDED = auto()  # A cleanup has found data without a record.
     OBSTRUCTING = auto()  # Data without a record has the paths that an incoming VM needs.
+    FORGOTTEN = auto()  # The node has received the data in a migration that the state lacks.
     DISCARDED = auto()  # An operator has named the data itself, and not a record.
 
 
@@ -45,7 +46,7 @@ class Evidence(NamedTuple):
     is_restored: bool = False
 
 
-WITHOUT_RECORD = frozenset({Cause.UNRECORDED, Cause.OBSTRUCTING})
+WITHOUT_RECORD = frozenset({Cause.UNRECORDED, Cause.OBSTRUCTING, Cause.FORGOTTEN})
 
 
 def must_wait(state: ClusterState, node: str, cause: Cause) -> bool:
@@ -64,21 +65,25 @@ def decide(
         return Verdict.KEEP
     if evidence.is_in_use:
         return RefusalReason.IN_USE
-    if cause is Cause.UNRECORDED and evidence.is_newer:
+    if cause in {Cause.UNRECORDED, Cause.FORGOTTEN} and evidence.is_newer:
         return RefusalReason.NEWER  # Even without disks: a replica's disks can be in a newer pool.
     if cause in WITHOUT_RECORD:
-        return _decide_without_record(state, evidence)
+        return _decide_without_record(state, cause, evidence)
     if evidence.is_newer:
         return Verdict.TRASH if cause is Cause.DISCARDED else RefusalReason.NEWER
     # A record identifies the data, so a missing description, as after an upgrade, does not matter.
     return Verdict.DELETE
 
 
-def _decide_without_record(state: ClusterState, evidence: Evidence) -> Verdict | RefusalReason:
+def _decide_without_record(
+    state: ClusterState, cause: Cause, evidence: Evidence
+) -> Verdict | RefusalReason:
     if not evidence.has_disks:
         return Verdict.DELETE
     if evidence.is_newer:
         return RefusalReason.NEWER
+    if cause is Cause.FORGOTTEN:  # The migration's note identifies the data.
+        return Verdict.TRASH
     # During a rolling upgrade, no data has a description yet.
     if evidence.is_unknown and (state.level >= DESCRIPTIONS_LEVEL or state.history_gaps):
         return RefusalReason.UNKNOWN

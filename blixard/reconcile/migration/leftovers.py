@@ -7,11 +7,8 @@ the target therefore notes the operation's ID. Without that note, the files are 
 from __future__ import annotations
 
 from collections.abc import Collection
-from functools import partial
 
-from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.host.domain_dir import remove_storage
-from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord
 from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL
@@ -19,6 +16,8 @@ from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.gate import DeletionRefusedError
 from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.migration import incoming_notes
+from blixard.reconcile.migration.incoming_notes import IncomingNote
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state.descriptions.content import volumes_of
 from blixard.state.pools.disks import local_pools_of
@@ -32,29 +31,19 @@ async def admit_incoming(ports: ReconcilePorts, operation: OperationRecord, vm: 
     pools = {
         pool.vms: pool for pool in (*required, *await ports.pools.available_layouts())
     }.values()
-    volumes = (volume.uuid for volume in volumes_of(paths.state, vm))
+    volumes = tuple(volume.uuid for volume in volumes_of(paths.state, vm))
     data = guest_data.vm_files(paths, vm.uuid, pools, volumes)
     try:
         await ports.gate.admit(data, _cause(is_own=is_own), ends_guest=is_own)
     except DeletionRefusedError as error:
         raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
-    note = paths.data.incoming_note(vm.uuid)
-
-    def write() -> None:
-        if not note.parent.exists():
-            make_directory(note.parent)
-        write_private(note, operation.id.encode())
-
-    with file_errors("preparing for the migration"):
-        await in_thread(write)
+    await incoming_notes.write(paths.data, IncomingNote(vm.uuid, operation.id, volumes))
 
 
 async def forget_incoming(ports: ReconcilePorts, operation: OperationRecord) -> None:
     """Remove the note of a migration that has ended."""
     if await _has_note(ports, operation):
-        note = ports.pools.paths.data.incoming_note(operation.vm)
-        with file_errors(f"removing {note}"):
-            await in_thread(partial(note.unlink, missing_ok=True))
+        await incoming_notes.remove(ports.pools.paths.data, operation.vm)
 
 
 async def remove_leftovers(
@@ -93,6 +82,5 @@ async def _owns_paths(ports: ReconcilePorts, operation: OperationRecord) -> bool
 
 
 async def _has_note(ports: ReconcilePorts, operation: OperationRecord) -> bool:
-    note = ports.pools.paths.data.incoming_note(operation.vm)
-    with file_errors(f"reading {note}"):
-        return await in_thread(lambda: note.exists() and note.read_bytes() == operation.id.encode())
+    note = await incoming_notes.read(ports.pools.paths.data, operation.vm)
+    return note is not None and note.operation == operation.id

@@ -10,12 +10,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import structlog
 from msgspec import UNSET
 from rpds import HashTrieMap
 
-from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
+from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import cancel_all, cancel_and_wait_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import (
@@ -30,6 +32,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.reconcile.migration.data_path import Probed, probe_native, start_early_probe
 from blixard.reconcile.migration.early_probe import EarlyProbe
+from blixard.reconcile.migration.forgotten import trash_forgotten_copies
 from blixard.reconcile.migration.image_wait import wait_for_local_image
 from blixard.reconcile.migration.leftovers import forget_incoming, remove_leftovers
 from blixard.reconcile.migration.onto_replica import expected_use, take_back_replica
@@ -73,15 +76,19 @@ class MigrationLoop:
         self._on_failure = on_failure
         self._slots = asyncio.Semaphore(ports.concurrency)
         self._participants: dict[str, _Participant] = {}
-        self._task: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
-        self._task = spawn(self._watch_state(), name="migrations", on_failure=self._on_failure)
+        clean_up = partial(trash_forgotten_copies, self._ports.vms)
+        self._tasks = [
+            spawn(self._watch_state(), name="migrations", on_failure=self._on_failure),
+            spawn_restarting(clean_up, name="forgotten migrations", on_failure=self._on_failure),
+        ]
 
     async def close(self) -> None:
         """Stop between steps. The daemon's next start continues."""
-        await cancel_and_wait(self._task)
+        await cancel_all(*self._tasks)
         await asyncio.gather(*(participant.close() for participant in self._participants.values()))
 
     def on_domain_event(self, uuid: str) -> None:

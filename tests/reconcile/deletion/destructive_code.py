@@ -130,7 +130,7 @@ EXEMPT = {
         hypervisor/host/migration_tls:clear hypervisor/host/permit_files:open,enforce,_remove
         hypervisor/host/pools:attach,_create_once hypervisor/libvirt/domain/names:rename
         hypervisor/libvirt/domain_calls:rename hypervisor/libvirt/migration/console_history:compact
-        hypervisor/libvirt/migration/outgoing:_send_files
+        hypervisor/libvirt/migration/outgoing:_send_files reconcile/migration/incoming_notes:remove
         reconcile/deletion/entries:mark_purging,forget replication/unverified:remove
         services/importing/adopt:_copy_disks services/staging/restore_journal:remove_journal
     """,

@@ -23,15 +23,15 @@ PAUSED = replace(CURRENT, restore_pause=new_pause(CURRENT, 1))
 @pytest.mark.parametrize(
     ("state", "evidence", "results"),
     [
-        # The results are for: ordered, overwrite, expired, unrecorded, obstructing, discarded.
-        (CURRENT, Evidence(), "delete delete delete trash trash delete"),
-        (CURRENT, Evidence(has_disks=False), "delete delete delete delete delete delete"),
-        (CURRENT, Evidence(is_newer=True), "newer newer newer newer newer trash"),
-        (CURRENT, Evidence(False, is_newer=True), "newer newer newer newer delete trash"),
-        (CURRENT, Evidence(is_unknown=True), "delete delete delete unknown unknown delete"),
-        (CURRENT, Evidence(is_restored=True), "delete delete keep keep keep delete"),
-        (UPGRADING, Evidence(is_unknown=True), "delete delete delete trash trash delete"),
-        (PAUSED, Evidence(), "delete delete wait wait trash delete"),
+        # The causes: ordered, overwrite, expired, unrecorded, obstructing, forgotten, discarded.
+        (CURRENT, Evidence(), "delete delete delete trash trash trash delete"),
+        (CURRENT, Evidence(has_disks=False), "delete delete delete delete delete delete delete"),
+        (CURRENT, Evidence(is_newer=True), "newer newer newer newer newer newer trash"),
+        (CURRENT, Evidence(False, is_newer=True), "newer newer newer newer delete newer trash"),
+        (CURRENT, Evidence(is_unknown=True), "delete delete delete unknown unknown trash delete"),
+        (CURRENT, Evidence(is_restored=True), "delete delete keep keep keep keep delete"),
+        (UPGRADING, Evidence(is_unknown=True), "delete delete delete trash trash trash delete"),
+        (PAUSED, Evidence(), "delete delete wait wait trash trash delete"),
     ],
 )
 def test_decision(state: ClusterState, evidence: Evidence, results: str) -> None:

@@ -57,11 +57,5 @@ class CatchUpCheck(Check):
             domains = world[node].domains
             if uuid not in domains.active() or domains.records[uuid].boots != boots:
                 world.fail("a recovery has ended a guest", self.lost.vms[uuid].name)
-        for move in self.lost.operations.values():
-            if move.id not in state.operations and (
-                move.target in move.leftovers or not move.ended
-            ):
-                keys = (move.vm, *(move.volumes or ()))
-                world.data.losses.forgotten_copies.update((move.target, key) for key in keys)
         for data in state.catch_up.undecided:
             world.fail("a recovery needs a decision", data.reason)

@@ -191,13 +191,10 @@ def _files(world: World, client: Client) -> Iterator[str]:
         if entry.state is not TrashState.REFUSED or world.state.history_gaps:
             client.purge_trash(entry.id, node=entry.node)
     layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))
-    forgotten = world.data.losses.forgotten_copies  # The manual leaves these to the operator too.
     for layout in map(Layout, layouts):
         for directory in (layout.vms, layout.volumes, layout.replicas):
-            kept = {key for node, key in forgotten if node in str(directory)}
-            yield from (str(path) for path in directory.glob("*") if path.stem not in kept)
+            yield from map(str, directory.glob("*"))
     yield from map(str, (world.root / STORE).glob("packs/*/*"))
     for host in world.hosts.values():
-        for uuid, record in host.domains.records.items():
-            if (host.name, uuid) not in forgotten:
-                yield f"{record.domain.name} on {host.name}"
+        for record in host.domains.records.values():
+            yield f"{record.domain.name} on {host.name}"

@@ -47,8 +47,6 @@ class AcceptedLosses:
         """The node and ID of the replaced files of each live restore whose host was lost."""
         self.orphaned: set[str] = set()
         """The UUIDs of the disks that a removed node was creating, which a shared pool may keep."""
-        self.forgotten_copies: set[tuple[str, str]] = set()
-        """The target and the disk keys of each migration that a state restore has forgotten."""
         self._requested_at: dict[object, float] = {}
         self._saved: dict[object, Saved] = {}
         self._reverts: dict[str, dict[str, Iterable[int]]] = {}

@@ -1,0 +1,59 @@
+"""State restores that interrupt other work, reduced from failures of the cluster simulation."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.errors import BlixardError, Code
+from blixard.reconcile.migration import forgotten
+from tests.support.clusters.operated import OperatedCluster
+from tests.support.clusters.state_restore import RaftRestore
+
+
+async def saved_with_vm(cluster: OperatedCluster, node: str = "node1") -> RaftRestore:
+    """Back up the state of two nodes with the VM db."""
+    await cluster.add_hosts("node2")
+    await cluster.add_vm("db", node=node)
+    await (restore := RaftRestore(cluster)).save()
+    return restore
+
+
+def stall(patch: pytest.MonkeyPatch, function: str) -> asyncio.Event:
+    """Make a function of the control loops hang. The event is set at the first call."""
+    is_called = asyncio.Event()
+
+    async def hang(*arguments: object, **options: object) -> None:
+        is_called.set()
+        await asyncio.Future()
+
+    patch.setattr(f"blixard.reconcile.{function}", hang)
+    return is_called
+
+
+@pytest.mark.parametrize("stage", ["send:disks", "send:answered"])
+async def test_copy_of_a_forgotten_migration_goes_to_the_trash(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, stage: str
+) -> None:
+    restore, error = await saved_with_vm(cluster, "node2"), BlixardError(Code.INTERNAL, "broken")
+    data, notes = cluster.read("db"), Layout(cluster["node1"].data_dir).incoming_notes
+    cluster["node2"].backend.faults.failure = lambda call, _: error if call == stage else None
+    with monkeypatch.context() as patch:
+        stall(patch, "migration.loop.remove_leftovers")
+        await cluster.client.migrate_vm("db", "node1")
+        await cluster.until(lambda: not cluster.vm("db").moving)
+        await cluster.run("vm update db --add-label migration=failed")
+        await restore.restore()
+    await asyncio.sleep(2 * forgotten.RETRY_SECONDS)
+    assert not await cluster.client.trash(node="node1"), "the source may have given the VM away"
+    await restore.bring_back("node2")
+    await cluster.until(lambda: not any(notes.iterdir()))
+    (entry,) = await cluster.client.trash(node="node1")
+    assert entry.state == "trashed"
+    assert [Path(path).parent.name for path in entry.paths] == ["vms", "volumes"]
+    assert not await cluster["node1"].backend.observe_all()
+    await cluster.run("vm migrate db --to node1")
+    await cluster.assert_runs_with("db", data)
