@@ -68,12 +68,9 @@ async def stray_replica(cluster: OperatedCluster, *, is_described: bool = True) 
     await cluster.add_vm("db")
     await cluster.replicate("db")
     cluster.write("db", "second")
+    first = cluster.vm("db").kept_standbys[0].checkpoint
     await cluster.run("vm update db --copy-every 10s")
-    await cluster.until(
-        lambda: any(
-            b"second 1" in p.read_bytes() for p in cluster["node2"].data_dir.glob("standby/*/d*")
-        )
-    )
+    await cluster.until(lambda: cluster.vm("db").kept_standbys[0].checkpoint != first)
     await cluster.run("vm update db --copy-every 1h")
     directory = cluster["node2"].context.files.replicas / cluster.vm("db").uuid
     async with surviving(cluster["node2"], "standby", *["descriptions"] * is_described):
