@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 
 import structlog
@@ -158,10 +159,20 @@ class DiskMover:
                 return False
             location = replace(disk.location, target=target, turn=disk.location.turn + 1)
             await ports.read_index()
+            await self._update_description(disk, vm)
             await self._copy_and_end(disk._replace(location=location), vm, may_start=True)
         finally:
             ports.pools.moving.discard(disk.ref.uuid)
         return True
+
+    async def _update_description(self, disk: StoredDisk, vm: VmRecord | None) -> None:
+        """Record the move with the data, so that a restored state learns of the copy."""
+        descriptions = self._ports.descriptions
+        with suppress(BlixardError):  # A move is the remedy for a full disk.
+            if vm is not None:
+                await descriptions.before_vm_change(vm)
+            elif volume := self._ports.state().volumes.get(disk.name):
+                await descriptions.before_volume_change(volume)
 
     async def _copy_and_end(
         self, disk: StoredDisk, vm: VmRecord | None, *, may_start: bool

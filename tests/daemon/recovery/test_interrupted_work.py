@@ -57,3 +57,23 @@ async def test_copy_of_a_forgotten_migration_goes_to_the_trash(
     assert not await cluster["node1"].backend.observe_all()
     await cluster.run("vm migrate db --to node1")
     await cluster.assert_runs_with("db", data)
+
+
+@pytest.mark.parametrize("command", ["vm update db", "volume move db-data"])
+async def test_disk_move_is_described_before_its_copy(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    await cluster.add_shared_pool()
+    await cluster.add_vm("db")
+    await (restore := RaftRestore(cluster)).save()
+    with monkeypatch.context() as patch:
+        stall(patch, "descriptions.loop._Queue._update_due")
+        has_moved = stall(patch, "vm.disk_moves.DiskMover._resume")
+        await cluster.run(f"{command} --pool shared --no-wait")
+        await has_moved.wait()
+        data, files = cluster.write("db", "moved"), cluster.files("db")
+        await cluster["node1"].stop()
+    await restore.restore()
+    await cluster.until(lambda: cluster.files("db") == files)
+    assert not await cluster.client.orphaned_disks("shared")
+    await cluster.assert_runs_with("db", data)
