@@ -180,7 +180,8 @@ class CatchUpLoop:
         guests = {}
         for domain in await self._ports.backend.observe_all():
             active = Power.RUNNING if domain.state is DomainState.RUNNING else Power.PAUSED
-            guests[domain.uuid] = Power.STOPPED if is_off(domain) else active
+            has_ended = is_off(domain) or domain.state is DomainState.STOPPING
+            guests[domain.uuid] = Power.STOPPED if has_ended else active
         return guests
 
     async def _replica(self, finding: Finding) -> StandbyRecord | None:

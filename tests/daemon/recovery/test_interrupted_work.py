@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.migration import forgotten
@@ -77,3 +78,15 @@ async def test_disk_move_is_described_before_its_copy(
     await cluster.until(lambda: cluster.files("db") == files)
     assert not await cluster.client.orphaned_disks("shared")
     await cluster.assert_runs_with("db", data)
+
+
+async def test_guest_that_is_shutting_down_is_not_recorded_as_paused(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_vm("db")
+    await (restore := RaftRestore(cluster)).save()
+    monkeypatch.setattr(FakeBackend, "_power_off", lambda *_: asyncio.sleep(0))
+    await cluster.run("vm stop db --no-wait")
+    await cluster.until(lambda: cluster.vm("db").report.state == "stopping")
+    await restore.restore()
+    assert (cluster.vm("db").power, cluster.vm("db").report.state) == ("stopped", "stopping")

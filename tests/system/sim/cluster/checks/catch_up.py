@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.replicated.commands import Command
 from blixard.model.vm import VmState
 from blixard.state.activities.vm_activities import activities
@@ -36,6 +37,7 @@ class CatchUpCheck(Check):
             (vm.node, vm.uuid): world[vm.node].domains.records[vm.uuid].boots
             for vm in vms
             if world[vm.node].domains.is_executing(vm.uuid) and vm.settled
+            if world[vm.node].domains.records[vm.uuid].state is not DomainState.STOPPING
             if not (vm.is_armed or activities(lost, vm))
         }
         for vm in vms:
