@@ -293,6 +293,7 @@ class VmLoops:
 
     async def stop_reconciling(self) -> None:
         """Stop the loops that start, resume or report guests. Replication and streaming go on."""
+        self._vms.cancel()  # before any await, because the guests are shutting down meanwhile
         await self.catch_up.close()
         loops = (
             self._autostart,

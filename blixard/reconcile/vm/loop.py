@@ -49,6 +49,13 @@ class ReconcileLoop:
         for work in (self._watch_state(), self._watch_events(), self._resync_periodically()):
             self._tasks.append(spawn(work, name="reconcile", on_failure=self._on_failure))
 
+    def cancel(self) -> None:
+        """Stop observing and reporting at once. `close` must follow."""
+        for task in self._tasks:
+            task.cancel()
+        for worker in self._workers.values():
+            worker.cancel()
+
     async def close(self) -> None:
         """Stop between steps. Guests are not touched."""
         await cancel_all(*self._tasks)

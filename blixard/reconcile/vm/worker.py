@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from blixard.aiokit.pacing import paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
-from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
@@ -149,10 +148,16 @@ class VmWorker:
                 self._failed_revision = 0  # A disk may be back.
                 self.wake()
 
+    def cancel(self) -> None:
+        """Begin to stop the worker, without waiting for its current step."""
+        if not self._closing:
+            self._closing = True
+            self._task.cancel()
+
     async def close(self) -> None:
         """Stop the worker. A backend call in progress runs to completion."""
-        self._closing = True
-        await cancel_and_wait(self._task)
+        self.cancel()
+        await asyncio.wait({self._task})
         self._ports.pending_changes.forget(self._uuid)
 
     async def _run(self) -> None:

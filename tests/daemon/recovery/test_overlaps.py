@@ -18,6 +18,7 @@ from blixard.model.vm import NicSpec, VmSpec, WaitCondition
 from blixard.model.vm_recovery import RecoverVm
 from blixard.reconcile.backup.create import _BackupJob
 from blixard.reconcile.migration.source import MigrationSource
+from blixard.reconcile.recovery.catch_up_loop import CatchUpLoop
 from blixard.reconcile.vm.restore import install_restored_files
 from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.base.context import CallContext, Decision
@@ -254,4 +255,17 @@ async def test_a_migration_does_not_restart_a_guest_that_has_failed_over(
     may_continue.set()
     await cluster.until(lambda: not any(old.awaited for old in cluster.state.old_disks.values()))
     assert "start" not in calls
+    await cluster.assert_runs_with("web", data)
+
+
+async def test_a_guest_restarts_after_a_host_shutdown_whose_loops_stop_slowly(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = await cluster.add_vm("web")
+    with monkeypatch.context() as patch:
+        patch.setattr("blixard.daemon.host.facts.is_shutting_down", lambda: True)
+        patch.setattr(CatchUpLoop, "close", lambda _: asyncio.sleep(1))
+        await cluster["node1"].power_off()
+    await cluster["node1"].start()
+    await cluster.until(lambda: cluster.vm("web").power_generation == 2)
     await cluster.assert_runs_with("web", data)
