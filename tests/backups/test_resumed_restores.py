@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from blixard.backups.manifest import StoredContent
 from blixard.backups.transfer import Checkpoint
 from blixard.hypervisor.fake import content
 from blixard.model import requests as r
@@ -154,4 +155,29 @@ async def test_a_cancelled_restore_keeps_nothing(
     assert checkpoints(node)
     await client.cancel_operation(operation.id)
     assert (await client.wait_operation(operation.id)).state is OperationState.CANCELLED
+    assert not has_staged_files(node)
+
+
+@pytest.mark.parametrize("target", ["vm", "volume"])
+async def test_a_backup_that_is_deleted_meanwhile_is_not_called_damaged(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch, target: str
+) -> None:
+    backup, check = await back_up(node), restore_files.RestoreWriter.check
+
+    async def delete_backup(
+        writer: restore_files.RestoreWriter, *only: list[StoredContent]
+    ) -> None:
+        await check(writer, *only)
+        await client_of(node).delete_vm_backups([backup.id])
+
+    async def restore_volume() -> object:
+        request = r.RestoreVmDiskRequest(name="web1", volume="rescue")
+        return [item async for item in node.stream("VmService/RestoreVmDisk", request)]
+
+    monkeypatch.setattr(restore_files.RestoreWriter, "check", delete_backup)
+    error = await expect_error(
+        restore(node, new_name="back") if target == "vm" else restore_volume()
+    )
+    assert error.code is Code.NOT_FOUND
+    assert "was deleted while it was being read" in error.message
     assert not has_staged_files(node)

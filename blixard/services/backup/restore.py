@@ -45,6 +45,7 @@ from blixard.services.backup.restore_files import RestoreWriter
 from blixard.services.backup.restore_plan import RestorePlan
 from blixard.services.backup.selection import (
     damaged_backup_error,
+    noticing_deletion,
     read_manifest,
     recording_damage,
     select_backup,
@@ -130,6 +131,7 @@ class RestoreService:
         async with (
             node_ctx.backups.open_store(backup.store) as handle,
             recording_damage(handle, label_of(backup)),
+            noticing_deletion(handle, label_of(backup)),
         ):
             manifest = await read_manifest(handle, backup)
             spec = replace(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from blixard.backups.manifest import label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
@@ -16,7 +17,12 @@ from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.scheduler.backup.restores import check_no_newer_replica
 from blixard.services.backup.restore_files import RestoreWriter
-from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
+from blixard.services.backup.selection import (
+    damaged_backup_error,
+    noticing_deletion,
+    read_manifest,
+    select_backup,
+)
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.state.vm.firmware_state import (
@@ -78,7 +84,10 @@ async def restore_firmware_state(
 async def _read(node_ctx: NodeContext, vm: VmRecord, backup: VmBackup) -> BootState:
     """Return the part of a backup's firmware state that fits the VM."""
     try:
-        async with node_ctx.backups.open_store(backup.store) as handle:
+        async with (
+            node_ctx.backups.open_store(backup.store) as handle,
+            noticing_deletion(handle, label_of(backup)),
+        ):
             body = (await read_manifest(handle, backup)).body
             writer = RestoreWriter(node_ctx, handle, body, lambda done, total: None, ())
             content = await writer.read_boot_state(vm.spec)

@@ -13,6 +13,7 @@ from functools import partial
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.backups.manifest import label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
@@ -39,6 +40,7 @@ from blixard.services.backup.restore_firmware import restore_firmware_state
 from blixard.services.backup.selection import (
     damaged_backup_error,
     disk_content,
+    noticing_deletion,
     read_manifest,
     select_backup,
 )
@@ -118,7 +120,10 @@ class VolumeRestoreService:
             pool = lost.location.pool
         if pool:
             ctx.check_level(c.POOL_RESTORES_LEVEL)
-        async with node_ctx.backups.open_store(backup.store) as handle:
+        async with (
+            node_ctx.backups.open_store(backup.store) as handle,
+            noticing_deletion(handle, label_of(backup)),
+        ):
             body = (await read_manifest(handle, backup)).body
             content = disk_content(body, backup, request.disk)
             record = VolumeRecord(
