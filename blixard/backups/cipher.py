@@ -8,16 +8,20 @@ docs/development/decisions/099-backup-encryption-and-file-restore.md explains th
 from __future__ import annotations
 
 import io
-from contextlib import suppress
+import os
 
 import pyrage
 from blake3 import blake3
+from nacl._sodium import ffi, lib
 from nacl.exceptions import CryptoError
 from nacl.secret import Aead
 
 AGE_HEADER = b"age-encryption.org/v1\n"
 _AGE_SEGMENT_BYTES = 64 << 10
 _AGE_HEADER_BYTES_MAX = 4096
+_NONCE_BYTES = Aead.NONCE_SIZE
+
+Buffer = bytes | bytearray | memoryview
 
 
 class Cipher:
@@ -28,15 +32,15 @@ class Cipher:
     overhead_bytes = 0
     """How many bytes `encrypt` adds."""
 
-    def digest(self, data: bytes | memoryview) -> bytes:
+    def digest(self, data: Buffer) -> bytes:
         """Return the digest that names a chunk, or is the checksum of a manifest or pack table."""
         return blake3(data).digest()
 
-    def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes:
+    def encrypt(self, data: Buffer, context: bytes) -> bytes | bytearray:
         """Return the stored form of a chunk or a pack's table."""
         return bytes(data)
 
-    def decrypt(self, stored: bytes, context: bytes) -> bytes:
+    def decrypt(self, stored: Buffer, context: bytes) -> Buffer:
         """Return the plaintext of data that `encrypt` produced.
 
         Return b'' if the data was modified or was encrypted with a different `context` (the
@@ -84,20 +88,47 @@ class KeyedCipher(Cipher):
         secret = identity.upper().encode()
         self.key_id = _derive(secret, "key id")[:8].hex()
         self._digest_key = _derive(secret, "digest")
-        self._aead = Aead(_derive(secret, "encryption"))
+        self._key = _derive(secret, "encryption")
 
-    def digest(self, data: bytes | memoryview) -> bytes:
+    def digest(self, data: Buffer) -> bytes:
         return blake3(data, key=self._digest_key).digest()
 
-    def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes:
-        # PyNaCl returns a subclass of bytes that keeps a second copy of the ciphertext.
-        return bytes(self._aead.encrypt(bytes(data), context))
+    def encrypt(self, data: Buffer, context: bytes) -> bytes | bytearray:
+        # The result is that of `Aead.encrypt`, which copies the data several times under the GIL.
+        stored = bytearray(len(data) + self.overhead_bytes)
+        stored[:_NONCE_BYTES] = nonce = os.urandom(_NONCE_BYTES)
+        source, target = ffi.from_buffer(data), ffi.from_buffer(stored)
+        status = lib.crypto_aead_xchacha20poly1305_ietf_encrypt(
+            target + _NONCE_BYTES,
+            ffi.NULL,
+            source,
+            len(data),
+            context,
+            len(context),
+            ffi.NULL,
+            nonce,
+            self._key,
+        )
+        if status:
+            raise CryptoError("libsodium has failed to encrypt")
+        return stored
 
-    def decrypt(self, stored: bytes, context: bytes) -> bytes:
-        if len(stored) >= self.overhead_bytes:
-            with suppress(CryptoError):
-                return self._aead.decrypt(stored, context)
-        return b""
+    def decrypt(self, stored: Buffer, context: bytes) -> Buffer:
+        if len(stored) < self.overhead_bytes:
+            return b""
+        data, source = bytearray(len(stored) - self.overhead_bytes), ffi.from_buffer(stored)
+        status = lib.crypto_aead_xchacha20poly1305_ietf_decrypt(
+            ffi.from_buffer(data),
+            ffi.NULL,
+            ffi.NULL,
+            source + _NONCE_BYTES,
+            len(stored) - _NONCE_BYTES,
+            context,
+            len(context),
+            source,  # starts with the nonce
+            self._key,
+        )
+        return b"" if status else data
 
     def encrypt_manifest(self, data: bytes) -> bytes:
         stored: bytes = pyrage.encrypt(data, [self._identity.to_public()])

@@ -8,26 +8,27 @@ blocks.
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import NamedTuple
 
 from blixard.backups import manifest
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, UNWRITTEN, ZEROS, StoredContent
+from blixard.backups.pack_reader import Destination
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
 from blixard.backups.store_io.pipeline import StartedTask
 from blixard.backups.store_io.tasks import (
     TASK_CHUNKS,
-    AttachDisk,
     EncodeChunks,
+    ExtendChecksum,
     HashBlocks,
+    Output,
 )
 from blixard.fileio.sparse import next_data
-from blixard.hypervisor.contract.checkpoints import LentConnection
+from blixard.hypervisor.contract.checkpoints import LentConnection, LentFile
 
+_TASK_BYTES = TASK_CHUNKS * CHUNK_BYTES
 _ZERO_BLOCK = bytes(CHUNK_BYTES)
 _EMPTY_LIST = UNWRITTEN * LIST_BLOCKS
 
@@ -55,14 +56,14 @@ def hash_data(chunks: ChunkStore, runs: Mapping[int, bytes]) -> list[HashedBlock
 
 
 def hash_disk(
-    chunks: ChunkStore, connection: LentConnection, ranges: Mapping[int, tuple[int, int]]
+    chunks: ChunkStore, lent: LentConnection | LentFile, ranges: Mapping[int, tuple[int, int]]
 ) -> list[HashedBlocks]:
     """Start to read and hash (offset, length) ranges of a disk, which are keyed as in `hash_data`.
 
     A range has at most `TASK_CHUNKS` blocks.
     """
     pipeline = chunks.directory.pipeline
-    disk = pipeline.attach(AttachDisk(connection.compared_bytes), connection.descriptor)
+    disk = pipeline.attach_disk(lent)
     batches: list[tuple[list[int], list[tuple[int, int]]]] = []
     for first, (offset, length) in ranges.items():
         count = -(-length // CHUNK_BYTES)
@@ -116,27 +117,26 @@ def store_bytes(chunks: ChunkStore, data: bytes) -> StoredContent:
 class FileBackup:
     """Stores a file in steps, and hashes the file."""
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self.size_bytes, self.done_bytes = path.stat().st_size, 0
-        self.sha256 = hashlib.sha256()
+    def __init__(self, file: LentFile, size_bytes: int) -> None:
+        self._file, self.size_bytes, self.done_bytes = file, size_bytes, 0
+        self.sha256 = hashlib.sha256().hexdigest()
         self.lists: dict[int, str] = {}
 
     def step(self, chunks: ChunkStore) -> None:
         """Store the next part of the file, as much as one block list covers."""
-        length = min(LIST_SPAN_BYTES, self.size_bytes - self.done_bytes)
-        # Reopen the file in each step. A step keeps running in its thread after the caller is
-        # cancelled, so the caller could not safely close a shared file.
-        with self._path.open("rb") as file:
-            end = self.done_bytes + length
-            hole = next_data(file.fileno(), self.done_bytes, end) >= end
-            data = bytes(length) if hole else os.pread(file.fileno(), length, self.done_bytes)
-        self.sha256.update(data)
-        if not hole:
-            self.lists[self.done_bytes // LIST_SPAN_BYTES] = update_block_list(
-                chunks, "", hash_data(chunks, {0: data})
-            )
-        self.done_bytes += length
+        pipeline, start = chunks.directory.pipeline, self.done_bytes
+        disk, end = pipeline.attach_disk(self._file), min(start + LIST_SPAN_BYTES, self.size_bytes)
+        if next_data(self._file.descriptor.fileno(), start, end) >= end:
+            checksum = pipeline.start(ExtendChecksum(disk, zero_bytes=end - start))
+        else:
+            ranges = {
+                (offset - start) // CHUNK_BYTES: (offset, min(_TASK_BYTES, end - offset))
+                for offset in range(start, end, _TASK_BYTES)
+            }
+            blocks = hash_disk(chunks, self._file, ranges)
+            checksum = pipeline.start(ExtendChecksum(disk, [each.task.number for each in blocks]))
+            self.lists[start // LIST_SPAN_BYTES] = update_block_list(chunks, "", blocks)
+        self.sha256, self.done_bytes = pipeline.finish(checksum).names[0].hex(), end
 
 
 def is_reusable(chunks: ChunkStore, content: StoredContent) -> bool:
@@ -163,12 +163,9 @@ def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> No
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
     for name, referenced in block_lists(chunks, content):
-        chunks.add(_read_unreusable(chunks, [name, *referenced]))
-
-
-def _read_unreusable(chunks: ChunkStore, digests: Sequence[bytes]) -> dict[bytes, bytes]:
-    missing = chunks.missing(digests)
-    readable = chunks.read(list(missing))
-    if len(readable) < len(missing):
-        raise CorruptDataError("has chunks that are missing or damaged")
-    return readable
+        missing = chunks.missing([name, *referenced])
+        for batch in chunks.stream(list(missing), Destination(Output.HOLD)):
+            chunks.writer.add_held((digest, chunk.entry.length) for digest, chunk in batch.items())
+            missing.difference_update(batch)
+        if missing:
+            raise CorruptDataError("has chunks that are missing or damaged")

@@ -15,9 +15,10 @@ import msgspec
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups.manifest import Image, Manifest, StoredContent, label_of
+from blixard.backups.raw_file import RawFile
 from blixard.backups.reading import ContentReader
 from blixard.backups.store_handle import StoreHandle
-from blixard.backups.transfer import Transfer, open_reader, write_to_file
+from blixard.backups.transfer import Transfer, open_reader
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.qcow2 import HEADER_READ_BYTES
 from blixard.fileio.sparse import write_all
@@ -109,8 +110,9 @@ class _Extraction:
 
     async def _write(self, name: str, content: StoredContent) -> None:
         await in_thread(partial(os.truncate, self._directory / name, content.size_bytes))
-        transfer = Transfer(partial(write_to_file, self._directory / name), self._add_progress)
-        await transfer.run(self._handle, self._reader, content)
+        file = await RawFile.open(self._directory / name, os.O_RDWR)
+        transfer = Transfer(file.write_zeros, self._add_progress)
+        await transfer.run(self._handle, self._reader, content, file)
 
     def _add_progress(self, done_bytes: int) -> None:
         self._done_bytes += done_bytes

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import zstandard
 
-from blixard.backups.cipher import Cipher
+from blixard.backups.cipher import Buffer, Cipher
 
 MAGIC = b"BLXPACK1"
 CHUNK_BYTES = 64 << 10
@@ -54,7 +54,7 @@ class PackEntry(NamedTuple):
 class StoredChunk(NamedTuple):
     """A chunk as a pack holds it. The data is valid in every store that has the same key."""
 
-    data: bytes
+    data: Buffer
     compressed: bool
 
 
@@ -77,7 +77,7 @@ def encode_chunks(chunks: Mapping[bytes, memoryview], cipher: Cipher) -> dict[by
 
 def encode_pack(
     name: str, chunks: Mapping[bytes, StoredChunk], cipher: Cipher
-) -> tuple[list[bytes], bytes]:
+) -> tuple[list[Buffer], bytes]:
     """Return the consecutive parts of the pack `name`, and its plain table."""
     table = b"".join(
         _ENTRY.pack(digest, len(chunk.data) | _COMPRESSED * chunk.compressed)
@@ -107,7 +107,7 @@ def decode_table(
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    table = cipher.decrypt(stored, name.encode())
+    table = bytes(cipher.decrypt(stored, name.encode()))
     if cipher.digest(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
         raise CorruptDataError("has a damaged chunk table")
     entries = table_entries(table, cipher)
@@ -128,12 +128,14 @@ def table_entries(table: bytes, cipher: Cipher) -> list[PackEntry]:
     return entries
 
 
-def decode_chunks(chunks: Iterable[tuple[bytes, StoredChunk]], cipher: Cipher) -> list[bytes]:
+def decode_chunks(
+    entries: Iterable[tuple[bytes, int, int, int]], chunks: Iterable[Buffer], cipher: Cipher
+) -> list[Buffer]:
     """Decrypt and decompress each chunk, and verify its digest. A damaged chunk becomes b''."""
     decompress, decoded = zstandard.ZstdDecompressor().decompress, []
-    for digest, stored in chunks:
-        chunk = cipher.decrypt(stored.data, digest)
-        if stored.compressed:
+    for (digest, _, _, is_compressed), stored in zip(entries, chunks, strict=True):
+        chunk = cipher.decrypt(stored, digest)
+        if is_compressed:
             try:
                 # Check the size in the frame header first. The decompressor allocates that many
                 # bytes, so a corrupt header could exhaust the memory.

@@ -16,10 +16,9 @@ from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, UNWRITTEN, ZE
 from blixard.backups.pack_reader import TO_DAEMON, VERIFY_ONLY, Destination, IntactChunk
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
 from blixard.backups.store_io.tasks import (
-    AttachDisk,
     Output,
 )
-from blixard.hypervisor.contract.checkpoints import LentConnection
+from blixard.hypervisor.contract.checkpoints import Extent, LentConnection, LentFile
 
 WINDOW_LISTS = 256
 """The number of block lists (4 GiB of a disk) whose reads are planned together."""
@@ -48,6 +47,13 @@ class Run(NamedTuple):
         """The run's blocks within their block list."""
         count = -(-self.length // CHUNK_BYTES)
         return ((1 << count) - 1) << (self.offset % LIST_SPAN_BYTES // CHUNK_BYTES)
+
+
+class WindowPlan(NamedTuple):
+    """The offsets of each chunk of some block lists, and the extents that are not zeros."""
+
+    offsets: dict[bytes, list[int]]
+    extents: list[Extent]
 
 
 def windows(content: StoredContent, first_list: int = 0) -> list[list[int]]:
@@ -81,33 +87,45 @@ class ContentReader:
                 raise CorruptDataError(_DAMAGED)
         return min(blocks * CHUNK_BYTES, content.size_bytes)
 
-    def read_window(
-        self,
-        content: StoredContent,
-        window: Sequence[int],
-        skipped: dict[int, int] | None = None,
-        disk: LentConnection | None = None,
-    ) -> Iterator[list[Run]]:
-        """Yield the written blocks of some block lists in any order, in batches.
-
-        A batch has the data of at most `BATCH_BLOCKS` blocks.
+    def plan_window(
+        self, content: StoredContent, window: Sequence[int], skipped: dict[int, int] | None = None
+    ) -> WindowPlan:
+        """Find the written blocks of some block lists.
 
         :param skipped: a bitmap of the blocks to omit, by the index of their block list.
-        :param disk: the disk to which the IO process writes the data, instead of returning it.
         """
         offsets: dict[bytes, list[int]] = {}
+        ends: dict[int, int] = {}
+        start, end, size = -1, -1, content.size_bytes
         for index, block_list in zip(window, self._block_lists(content, window), strict=True):
             bitmap = (skipped or {}).get(index, 0)
             for number, digest in enumerate(manifest.split_block_list(block_list)):
                 offset = index * LIST_SPAN_BYTES + number * CHUNK_BYTES
-                if digest != UNWRITTEN and offset < content.size_bytes and not bitmap >> number & 1:
+                if digest != UNWRITTEN and offset < size and not bitmap >> number & 1:
                     offsets.setdefault(digest, []).append(offset)
+                    if digest != ZEROS:
+                        start = start if offset == end else offset
+                        end = ends[start] = offset + CHUNK_BYTES
+        return WindowPlan(offsets, [Extent(at, min(ends[at], size) - at) for at in ends])
+
+    def read_window(
+        self,
+        content: StoredContent,
+        plan: WindowPlan,
+        disk: LentConnection | LentFile | None = None,
+    ) -> Iterator[list[Run]]:
+        """Yield the blocks in any order, in batches, and remove them from the plan.
+
+        A batch has the data of at most `BATCH_BLOCKS` blocks.
+
+        :param disk: the disk to which the IO process writes the data, instead of returning it.
+        """
+        offsets = plan.offsets
         if zeros := offsets.pop(ZEROS, None):
             yield _join_blocks(content, ((offset, None) for offset in zeros))
         destination = TO_DAEMON
         if disk is not None:
-            pipeline = self._chunks.directory.pipeline
-            number = pipeline.attach(AttachDisk(disk.compared_bytes), disk.descriptor)
+            number = self._chunks.directory.pipeline.attach_disk(disk)
             destination = Destination(Output.DISK, offsets, number, content.size_bytes)
         for chunks in self._chunks.stream(list(offsets), destination):
             blocks = sorted((at, chunks[digest]) for digest in chunks for at in offsets.pop(digest))
@@ -120,7 +138,8 @@ class ContentReader:
         """Return one part of a file: the bytes that are covered by one block list."""
         start = list_index * LIST_SPAN_BYTES
         span = bytearray(min(LIST_SPAN_BYTES, content.size_bytes - start))
-        for runs in self.read_window(content, [list_index] if list_index in content.lists else []):
+        plan = self.plan_window(content, [list_index] if list_index in content.lists else [])
+        for runs in self.read_window(content, plan):
             for offset, length, data in runs:
                 if data is not None:
                     span[offset - start : offset - start + length] = data

@@ -5,15 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from pathlib import Path
 
-from blixard.aiokit.blocking import in_thread
 from blixard.backups.concurrency import CONCURRENCY, run_concurrently
 from blixard.backups.manifest import StoredContent
+from blixard.backups.raw_file import RawFile
 from blixard.backups.reading import ContentReader, Run, windows
 from blixard.backups.store_handle import OpenStore, StoreHandle
-from blixard.fileio.sparse import next_data, write_all
-from blixard.hypervisor.contract.checkpoints import LentConnection
+from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.model.base import Value
 
 CHECKPOINT_BYTES = 256 << 20
@@ -25,12 +23,19 @@ class Checkpoint(Value, frozen=True):
     """The blocks that have been written. It names no pack, because pruning can move the chunks.
 
     All block lists below `next_list` are complete. `bitmaps` has the written blocks of later lists,
-    in hex. `data_bytes` does not count zeros.
+    in hex. `data_bytes` does not count zeros. `reserved_bytes` is the value that
+    `data_bytes` reaches when all preallocated blocks are written.
     """
 
     next_list: int = 0
     bitmaps: dict[int, str] = {}
     data_bytes: int = 0
+    reserved_bytes: int = 0
+
+    @property
+    def used_bytes(self) -> int:
+        """The space that the file takes up."""
+        return max(self.data_bytes, self.reserved_bytes)
 
 
 def open_reader(store: OpenStore) -> ContentReader:
@@ -58,6 +63,7 @@ class Transfer:
         self._next_list = start.next_list
         self._bitmaps = {index: int(bitmap, 16) for index, bitmap in start.bitmaps.items()}
         self._data_bytes = self._saved_bytes = start.data_bytes
+        self._reserved_bytes = start.reserved_bytes
         self._save_lock = asyncio.Lock()
 
     async def run(
@@ -65,19 +71,35 @@ class Transfer:
         handle: StoreHandle,
         reader: ContentReader,
         content: StoredContent,
-        disk: LentConnection | None = None,
+        disk: DiskWriter | RawFile,
     ) -> None:
         """Write the remaining blocks.
 
-        :param disk: lets the IO process write the data, which leaves only the zeros to `write`.
+        :param disk: is lent to the IO process if possible, which leaves only zeros to `write`.
         :raises CorruptDataError: if the stored data is missing or damaged.
         """
         for window in windows(content, self._next_list):
-            batches = reader.read_window(content, window, dict(self._bitmaps), disk)
-            await run_concurrently([batches] * CONCURRENCY, partial(self._write_batches, handle))
+            await self._copy_window(handle, reader, content, disk, window)
             self._next_list, self._bitmaps = window[-1] + 1, {}
         if self._saved_bytes:
             await self._save_checkpoint()
+
+    async def _copy_window(
+        self,
+        handle: StoreHandle,
+        reader: ContentReader,
+        content: StoredContent,
+        disk: DiskWriter | RawFile,
+        window: list[int],
+    ) -> None:
+        plan = await handle.run(lambda _: reader.plan_window(content, window, self._bitmaps))
+        if await disk.allocate(plan.extents):
+            self._reserved_bytes = self._data_bytes + sum(each.length for each in plan.extents)
+            if self._saved_bytes:  # A retry must not ask for this space again.
+                await self._save_checkpoint()
+        with disk.lend() as lent:
+            batches = reader.read_window(content, plan, lent)
+            await run_concurrently([batches] * CONCURRENCY, partial(self._write_batches, handle))
 
     async def _write_batches(self, handle: StoreHandle, batches: Iterator[list[Run]]) -> None:
         while runs := await handle.run(lambda _: next(batches, None)):
@@ -95,17 +117,6 @@ class Transfer:
         if self._save is not None:
             async with self._save_lock:
                 bitmaps = {index: f"{bitmap:x}" for index, bitmap in self._bitmaps.items()}
-                await self._save(Checkpoint(self._next_list, bitmaps, self._data_bytes))
-
-
-async def write_to_file(path: Path, runs: list[Run]) -> None:
-    """Write runs to an existing raw file, which stays sparse. Raises OSError."""
-
-    def write() -> None:
-        with path.open("r+b", buffering=0) as file:
-            for offset, length, data in runs:
-                end = offset + length
-                if data is not None or next_data(file.fileno(), offset, end) < end:
-                    write_all(file.fileno(), data or bytes(length), offset)
-
-    await in_thread(write)
+                await self._save(
+                    Checkpoint(self._next_list, bitmaps, self._data_bytes, self._reserved_bytes)
+                )

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import errno
 import itertools
+import select
 import socket
 import struct
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 
 from blixard.fileio import nbd
 from blixard.fileio.nbd import NbdError, ReplyChunk
+
+_Parts = Sequence[bytes | bytearray | memoryview]
 
 
 class NbdConnection:
@@ -20,10 +23,12 @@ class NbdConnection:
 
     Each call sends all of its requests before it waits, because a request to Ceph takes a round
     trip over the network.
+
+    :param on_close: called when either side has ended the connection.
     """
 
-    def __init__(self, sock: socket.socket) -> None:
-        self._socket = sock
+    def __init__(self, sock: socket.socket, on_close: Callable[[], None] = lambda: None) -> None:
+        self._socket, self._on_close = sock, on_close
         self._send_lock, self._close_lock = threading.Lock(), threading.Lock()
         self._handles = itertools.count(1)
         self._pending: dict[int, Future[list[ReplyChunk]]] = {}
@@ -36,11 +41,20 @@ class NbdConnection:
         pairs = zip(replies, ranges, strict=True)
         return [nbd.join_chunks(reply.result(), *each) for reply, each in pairs]
 
-    def write(self, runs: Iterable[tuple[int, Sequence[bytes]]]) -> None:
+    def write(self, runs: Iterable[tuple[int, _Parts]]) -> None:
         """Write each run, which is an offset and the consecutive parts of the data."""
         replies = [self._send(nbd.CMD_WRITE, at, sum(map(len, parts)), parts) for at, parts in runs]
         for reply in replies:
             reply.result()
+
+    def is_closed(self) -> bool:
+        """Ask the kernel whether the connection has ended, which no thread may have noticed yet."""
+        with self._close_lock:
+            if self._is_closed:
+                return True
+            poller = select.poll()
+            poller.register(self._socket, select.POLLHUP)
+            return bool(poller.poll(0))
 
     def close(self) -> None:
         """Disconnect, which fails the pending calls."""
@@ -48,7 +62,7 @@ class NbdConnection:
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def _send(
-        self, kind: int, offset: int, length: int, data: Sequence[bytes] = (), flags: int = 0
+        self, kind: int, offset: int, length: int, data: _Parts = (), flags: int = 0
     ) -> Future[list[ReplyChunk]]:
         reply: Future[list[ReplyChunk]] = Future()
         with self._send_lock:
@@ -79,3 +93,4 @@ class NbdConnection:
                 self._socket.close()
             for reply in self._pending.values():
                 reply.set_exception(NbdError(errno.ECONNRESET))
+            self._on_close()

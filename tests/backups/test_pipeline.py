@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import errno
+import hashlib
 import json
 import os
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Callable
 from contextlib import nullcontext
-from functools import partial
+from functools import partial, partialmethod
 from pathlib import Path
 from typing import Any
 
@@ -21,14 +22,16 @@ from blixard.backups.keys import create_key
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import LIST_SPAN_BYTES, StoredContent
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.raw_file import RawFile
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.tasks import WritePack
 from blixard.backups.stores import BackupStores, open_directory
 from blixard.backups.transfer import Checkpoint, Transfer, open_reader
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.disks import nbd, qemu_nbd
+from blixard.hypervisor.disks import nbd, preallocation, qemu_img, qemu_nbd
 from blixard.hypervisor.disks.reader_lock import ReaderHold
+from blixard.hypervisor.host.mounts import read_mount
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import ExtentSelection, NbdReader
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import MIB
@@ -47,7 +50,6 @@ class Host:
         self.original, self.restored = root / "original.qcow2", root / "restored.qcow2"
         self.base: Overlay | None = None
         self.content, self.checkpoint = StoredContent(), Checkpoint()
-        self.compared_bytes = 0
 
     def use_image(self, data: bytes, *, has_subclusters: bool = False) -> None:
         (image := self.root / "image").write_bytes(data)
@@ -90,9 +92,7 @@ class Host:
         ):
             write = partial(write_runs, writer, with_zeros=self.base is not None)
             copy = Transfer(write, lambda count: None, self.checkpoint, save)
-            with writer.lend() as lent:
-                disk = lent._replace(compared_bytes=self.compared_bytes)
-                await copy.run(handle, await handle.run(open_reader), self.content, disk)
+            await copy.run(handle, await handle.run(open_reader), self.content, writer)
 
     def assert_restored(self) -> None:
         subprocess.run(["qemu-img", "compare", self.original, self.restored], check=True)
@@ -111,6 +111,29 @@ async def host(tmp_path: Path) -> AsyncIterator[Host]:
         yield Host(tmp_path, stores)
 
 
+def preallocate_everything(monkeypatch: pytest.MonkeyPatch, directory: Path) -> None:
+    monkeypatch.setattr(preallocation, "DATA_BYTES_MIN", 1)
+    monkeypatch.setattr(preallocation, "FILE_SYSTEMS", {read_mount(directory).file_system})
+
+
+@pytest.fixture(params=["nbd", "direct"])
+def is_direct(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> bool:
+    if request.param == "direct":
+        preallocate_everything(monkeypatch, tmp_path)
+    return bool(request.param == "direct")
+
+
+def fail_nbd_writes(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
+    def with_errors(node: dict[str, Any]) -> str:
+        rules = [{"event": "write_aio", "errno": number}]
+        file = {"driver": "blkdebug", "image": node["file"], "inject-error": rules}
+        return f"json:{json.dumps(node | {'file': file})}"
+
+    monkeypatch.setattr(qemu_nbd, "json_filename", with_errors)
+
+
 @pytest.fixture
 async def two_steps(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     """A backup whose restore saves a checkpoint before it reads the second half of the data."""
@@ -121,7 +144,7 @@ async def two_steps(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("kind", ["sparse", "overlay", "subclusters", "2 TiB"])
 async def test_a_disk_is_restored_without_passing_through_the_daemon(
-    host: Host, monkeypatch: pytest.MonkeyPatch, kind: str
+    host: Host, monkeypatch: pytest.MonkeyPatch, kind: str, is_direct: bool
 ) -> None:
     received, receive = [], protocol.receive_bytes
     monkeypatch.setattr(
@@ -134,21 +157,26 @@ async def test_a_disk_is_restored_without_passing_through_the_daemon(
     size = 2 << 40 if kind == "2 TiB" else 40 * MIB + 512
     writes = {BLOCK: bytes(BLOCK), 3 * BLOCK + 9: b"unaligned", 15 * MIB: DATA}
     await host.back_up(size, writes | {size // 2: b"same" * MIB, size - 4: b"last"})
+    if is_direct:
+        fail_nbd_writes(monkeypatch, errno.EIO)
     await host.restore()
     host.assert_restored()
     assert host.restored.stat().st_size < 9 * MIB
     assert sum(received) < 2 * BLOCK
 
 
-async def test_data_that_a_clone_already_has_is_not_written(host: Host) -> None:
+async def test_data_that_a_clone_already_has_is_not_written(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
     host.use_image(DATA)
     await host.back_up(4 * MIB, {0: DATA[:MIB], 2 * MIB: b"changed"})
-    host.compared_bytes = len(DATA)
+    monkeypatch.setattr(nbd.NbdClient, "lend", partialmethod(nbd.NbdClient.lend, len(DATA)))
     await host.restore()
     host.assert_restored()
     assert host.restored.stat().st_size < MIB
 
 
+@pytest.mark.usefixtures("is_direct")
 async def test_a_damaged_chunk_never_reaches_the_disk(host: Host) -> None:
     await host.back_up(4 * MIB, {0: DATA})
     flip(*store_files(host.root / "store", "packs"), 100)
@@ -163,24 +191,21 @@ async def test_a_damaged_chunk_never_reaches_the_disk(host: Host) -> None:
         await host.restore()
 
 
+@pytest.mark.usefixtures("is_direct")
 async def test_a_failing_disk_is_not_blamed_on_the_store(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def with_errors(node: dict[str, Any]) -> str:
-        rules = [{"event": "write_aio", "errno": number}]
-        file = {"driver": "blkdebug", "image": node["file"], "inject-error": rules}
-        return f"json:{json.dumps(node | {'file': file})}"
-
     await host.back_up(4 * MIB, {0: DATA})
-    monkeypatch.setattr(qemu_nbd, "json_filename", with_errors)
     codes = {errno.ENOSPC: Code.RESOURCE_EXHAUSTED, errno.EIO: Code.FAILED_PRECONDITION}
     for number, code in codes.items():
+        fail_nbd_writes(monkeypatch, number)
+        monkeypatch.setattr(qemu_img, "json_filename", qemu_nbd.json_filename)
         error = await expect_error(host.restore())
         assert (error.code, error.message) == (code, f"{host.restored}: {os.strerror(number)}")
     assert not store_files(host.root / "store", "work")
 
 
-@pytest.mark.usefixtures("two_steps")
+@pytest.mark.usefixtures("two_steps", "is_direct")
 @pytest.mark.parametrize("victim", ["store_io", "qemu-nbd"])
 async def test_a_restore_continues_after_a_kill(host: Host, victim: str) -> None:
     error = await expect_error(host.restore(lambda: os.kill(newest_child(victim), signal.SIGKILL)))
@@ -189,7 +214,7 @@ async def test_a_restore_continues_after_a_kill(host: Host, victim: str) -> None
     host.assert_restored()
 
 
-@pytest.mark.usefixtures("two_steps")
+@pytest.mark.usefixtures("two_steps", "is_direct")
 async def test_a_hung_io_process_does_not_keep_the_disk(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -229,6 +254,41 @@ async def test_a_job_sends_heartbeats_while_its_disk_hangs(
     monkeypatch.setattr(OpenStore, "heartbeat", resume_later)
     await host.restore(stop_once)
     host.assert_restored()
+
+
+@pytest.mark.usefixtures("two_steps")
+async def test_a_checkpoint_counts_preallocated_space(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    preallocate_everything(monkeypatch, host.root)
+    saved = []
+    await host.restore(
+        lambda: saved.append((host.checkpoint.data_bytes, host.checkpoint.used_bytes))
+    )
+    assert saved[:3] == [(MIB, MIB), (MIB, 2 * MIB), (2 * MIB, 2 * MIB)]
+
+
+async def test_the_io_process_reads_and_hashes_an_image(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with (image := host.root / "image").open("wb") as sparse:
+        sparse.seek(LIST_SPAN_BYTES)
+        sparse.write(DATA + DATA + b"end")
+    monkeypatch.delattr(os, "pread")
+    file = await RawFile.open(image, os.O_RDONLY)
+    async with host.stores.open_store("") as handle:
+        await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
+
+        async def back_up(size_bytes: int) -> str:
+            with file.lend() as lent:
+                backup = contents.FileBackup(lent, size_bytes)
+                while backup.done_bytes < size_bytes:
+                    await handle.run(lambda store: backup.step(store.chunks))
+            return backup.sha256
+
+        assert await back_up(file.size_bytes) == hashlib.sha256(image.read_bytes()).hexdigest()
+        with pytest.raises(OSError, match="Input/output"):
+            await back_up(file.size_bytes + 1)
 
 
 async def test_a_job_that_has_lost_a_pack_cannot_flush(host: Host) -> None:

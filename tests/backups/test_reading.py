@@ -66,7 +66,7 @@ async def test_the_packs_of_all_nights_are_fetched_together_and_once(
         reader, content = ContentReader(store.chunks), StoredContent(4 * LIST_SPAN_BYTES, lists)
         assert reader.data_bytes(content) == len(expected) * BLOCK
         reads.clear()
-        batches = reader.read_window(content, list(lists))
+        batches = reader.read_window(content, reader.plan_window(content, list(lists)))
         return {run.offset: run.data for runs in batches for run in runs}
 
     assert await handle.run(age_and_read) == expected
@@ -77,7 +77,8 @@ async def test_a_repeated_block_is_read_once_and_keeps_the_batches_small(
     handle: StoreHandle, reads: list[Operation]
 ) -> None:
     reader, content = await store_data(handle, seeded_bytes("same") * 3 * BATCH_BLOCKS)
-    batches = await handle.run(lambda _: list(reader.read_window(content, [0])))
+    plan = await handle.run(lambda _: reader.plan_window(content, [0]))
+    batches = await handle.run(lambda _: list(reader.read_window(content, plan)))
     assert [run.length for (run,) in batches] == [BATCH_BLOCKS * BLOCK] * 3
     assert reads == [Operation.READ] * 2
 

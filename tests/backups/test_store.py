@@ -319,8 +319,9 @@ def test_manifest_with_invalid_values_is_refused(
 
 def test_decompression_bomb_is_refused() -> None:
     large = bytes(1 << 20)
-    stored = packs.StoredChunk(zstandard.compress(large), compressed=True)
-    assert packs.decode_chunks([(PLAIN.digest(large), stored)], PLAIN) == [b""]
+    stored = zstandard.compress(large)
+    entry = packs.PackEntry(PLAIN.digest(large), 0, len(stored), compressed=True)
+    assert packs.decode_chunks([entry], [stored], PLAIN) == [b""]
     with pytest.raises(CorruptDataError):
         packs.table_bytes(struct.pack("<I32s", 1 << 31, b""), 1 << 40, PLAIN)
 

@@ -2,39 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import NamedTuple
+import socket
+from collections.abc import Iterable, Sequence
 
-from blixard.backups.packs import CHUNK_BYTES
-from blixard.backups.store_io.tasks import TASK_CHUNKS
+from blixard.backups.store_io.attached_file import AttachedFile, Block, join_runs
 from blixard.fileio.nbd_connection import NbdConnection
 
 
-class AttachedDisk(NamedTuple):
+class AttachedDisk:
     """The IO process's end of a `LentConnection`."""
 
-    connection: NbdConnection
-    compared_bytes: int
+    def __init__(self, sock: socket.socket, compared_bytes: int) -> None:
+        self._compared_bytes = compared_bytes
+        self.file: AttachedFile | None = None
+        self.connection = NbdConnection(sock, self._release_file)
 
-    def write_blocks(self, blocks: Iterable[tuple[int, bytes]], size_bytes: int) -> None:
-        """Write (offset, data) pairs, except blocks of a wrong length, which the daemon reports."""
-        valid = sorted(
-            each for each in blocks if len(each[1]) == min(CHUNK_BYTES, size_bytes - each[0])
-        )
-        # A single chunk can fill gigabytes of the disk.
-        for start in range(0, len(valid), TASK_CHUNKS):
-            runs = _join_runs(valid[start : start + TASK_CHUNKS])
-            compared = [(at, sum(map(len, runs[at]))) for at in runs if at < self.compared_bytes]
-            for (at, _), present in zip(compared, self.connection.read(compared), strict=True):
-                if present == b"".join(runs[at]):
-                    del runs[at]
-            self.connection.write(runs.items())
+    def read(self, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
+        """Return the data of each (offset, length) range."""
+        return self.connection.read(ranges)
 
+    def write_blocks(self, blocks: Iterable[Block]) -> None:
+        """Write sorted blocks, to the file where possible."""
+        file = self.file
+        runs = join_runs(blocks if file is None else file.write_blocks(blocks))
+        compared = [(at, sum(map(len, runs[at]))) for at in runs if at < self._compared_bytes]
+        for (at, _), present in zip(compared, self.read(compared), strict=True):
+            if present == b"".join(runs[at]):
+                del runs[at]
+        self.connection.write(runs.items())
 
-def _join_runs(blocks: Iterable[tuple[int, bytes]]) -> dict[int, list[bytes]]:
-    runs: dict[int, list[bytes]] = {}
-    start = end = -1
-    for offset, data in blocks:
-        start, end = start if offset == end else offset, offset + len(data)
-        runs.setdefault(start, []).append(data)
-    return runs
+    def _release_file(self) -> None:
+        """Close the file, so that a job on a hung store cannot keep a deleted disk's space."""
+        self.file = None

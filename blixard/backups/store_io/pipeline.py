@@ -11,8 +11,16 @@ from weakref import WeakKeyDictionary
 from blixard.backups.cipher import Cipher
 from blixard.backups.store_io.path import StorePath
 from blixard.backups.store_io.protocol import Operation, Reply, Request
-from blixard.backups.store_io.tasks import AttachBuffer, AttachDisk, Configure, Task
+from blixard.backups.store_io.tasks import (
+    AttachBuffer,
+    AttachDisk,
+    AttachFile,
+    Configure,
+    Task,
+    started_tasks_max,
+)
 from blixard.fileio.descriptors import SharedDescriptor
+from blixard.hypervisor.contract.checkpoints import LentConnection, LentFile
 
 _DEFAULT_THREADS_MAX = 8
 
@@ -42,8 +50,8 @@ class Pipeline:
         self._configure: Configure | None = Configure(cipher.identity, threads)
         self._numbers = count()
         self._attached: WeakKeyDictionary[SharedDescriptor, int] = WeakKeyDictionary()
-        self.depth = 2 * threads + 2
-        """How many started tasks keep all threads busy. Callers start no more, to bound memory."""
+        self.depth = started_tasks_max(threads)
+        """Callers start no more tasks than this, to bound memory."""
 
     def run(self, task: Task, path: StorePath | None = None) -> Reply:
         """Run a task ahead of the started tasks. The task must not use a disk."""
@@ -62,11 +70,22 @@ class Pipeline:
             self._heartbeat()
         return reply
 
-    def attach(self, task: AttachDisk | AttachBuffer, descriptor: SharedDescriptor) -> int:
+    def attach_disk(self, lent: LentConnection | LentFile) -> int:
+        """Pass a disk to the IO process once, and return the number by which tasks name it."""
+        if isinstance(lent, LentFile):
+            return self.attach(AttachFile(lent.mapping), lent.descriptor)
+        disk = self.attach(AttachDisk(lent.compared_bytes), lent.descriptor)
+        if lent.file is not None:
+            self.attach(AttachFile(lent.file.mapping, disk), lent.file.descriptor)
+        return disk
+
+    def attach(
+        self, task: AttachDisk | AttachFile | AttachBuffer, descriptor: SharedDescriptor
+    ) -> int:
         """Pass a descriptor to the IO process once, and return the number of that task."""
         if descriptor not in self._attached:
             request = self._request(Operation.RUN_TASK, task, None)
-            self._root.connection.call(request, descriptor=descriptor)
+            self._root.connection.call(request, (), descriptor)
             self._attached[descriptor] = request.handle
         return self._attached[descriptor]
 

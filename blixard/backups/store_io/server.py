@@ -15,13 +15,17 @@ from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
+from blixard.backups.cipher import Buffer
 from blixard.backups.store_io import protocol
+from blixard.backups.store_io.attached_file import write_parts
 from blixard.backups.store_io.protocol import DisconnectedError, Operation, Reply, Request
 from blixard.backups.store_io.task_runner import TASK_OPERATIONS, TaskRunner
 from blixard.fileio.descriptors import SharedDescriptor, closing_fd
 from blixard.fileio.sync import sync_directory
 
 _WRITE_BYTES = 1 << 20
+_WRITE_PARTS = 128
+_CREATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 
 
 def serve(connection: socket.socket) -> None:
@@ -67,12 +71,18 @@ class DirectoryJob:
 
 
 class _DirectoryPacks:
-    def start_read(self, path: str, ranges: Sequence[tuple[int, int]]) -> Callable[[], list[bytes]]:
+    def start_read(
+        self, path: str, ranges: Sequence[tuple[int, int]]
+    ) -> Callable[[], list[Buffer]]:
         return partial(_read_ranges, Path(path), ranges)
 
-    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
-        parts.reverse()  # Free each part once it is written, because the sync can take long.
-        _create(Path(path), (parts.pop() for _ in range(len(parts))))
+    def write_pack(self, path: str, parts: list[Buffer], upload_options: Sequence[int]) -> None:
+        with closing_fd(os.open(path, _CREATE_FLAGS, 0o600)) as fd:
+            offset = 0
+            while parts:
+                offset += write_parts(fd, parts[:_WRITE_PARTS], offset)
+                del parts[:_WRITE_PARTS]  # Free the memory now, because the sync can take long.
+            os.fsync(fd)
 
 
 def _receive_payload(connection: socket.socket, length: int) -> Iterator[bytes]:
@@ -176,11 +186,14 @@ def _open(path: Path, open_files: set[int]) -> Sequence[int]:
     return [fd, os.fstat(fd).st_size]
 
 
-def _read_ranges(path: Path, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
+def _read_ranges(path: Path, ranges: Sequence[tuple[int, int]]) -> list[Buffer]:
     if not (opened := _open(path, set())):
         return [b""] * len(ranges)
     with closing_fd(opened[0]) as fd:
-        return [os.pread(fd, length, offset) for offset, length in ranges]
+        # The ranges of a task are sorted, and lie within one span of `merge_ranges`.
+        start = ranges[0][0]
+        span = memoryview(os.pread(fd, sum(ranges[-1]) - start, start))
+    return [span[offset - start : offset - start + length] for offset, length in ranges]
 
 
 def _prefetch(path: Path, offset: int, length: int) -> None:
@@ -190,7 +203,7 @@ def _prefetch(path: Path, offset: int, length: int) -> None:
 
 
 def _create(path: Path, payload: Iterator[bytes]) -> None:
-    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    fd = os.open(path, _CREATE_FLAGS, 0o600)
     with os.fdopen(fd, "wb", _WRITE_BYTES) as file:
         file.writelines(payload)
         file.flush()

@@ -14,18 +14,19 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from functools import cache, partial
+from operator import itemgetter
 from typing import Protocol
 
 from blixard.backups import packs
-from blixard.backups.cipher import PLAIN, KeyedCipher
+from blixard.backups.cipher import PLAIN, Buffer, KeyedCipher
 from blixard.backups.packs import CHUNK_BYTES, StoredChunk
 from blixard.backups.store_io import tasks
 from blixard.backups.store_io.attached_disk import AttachedDisk
+from blixard.backups.store_io.attached_file import AttachedFile
 from blixard.backups.store_io.protocol import Operation, Reply, Request
 from blixard.backups.store_io.tasks import Output
 from blixard.fileio.descriptors import SharedDescriptor
 from blixard.fileio.nbd import NbdError
-from blixard.fileio.nbd_connection import NbdConnection
 from blixard.fileio.sparse import write_all
 
 TASK_OPERATIONS = frozenset({Operation.RUN_TASK, Operation.START_TASK, Operation.FINISH_TASK})
@@ -38,10 +39,12 @@ _CpuSlot = AbstractContextManager[object]
 class PackFiles(Protocol):
     """The packs of a directory or a bucket."""
 
-    def start_read(self, path: str, ranges: Sequence[tuple[int, int]]) -> Callable[[], list[bytes]]:
+    def start_read(
+        self, path: str, ranges: Sequence[tuple[int, int]]
+    ) -> Callable[[], list[Buffer]]:
         """Return a function with which any thread gets the data of (offset, length) ranges."""
 
-    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
+    def write_pack(self, path: str, parts: list[Buffer], upload_options: Sequence[int]) -> None:
         """Write a new pack."""
 
 
@@ -60,6 +63,7 @@ class TaskRunner:
         self._hashed: dict[int, _Blocks] = {}
         self._encoded: dict[bytes, StoredChunk] = {}
         self._disks: dict[int, AttachedDisk] = {}
+        self._raw_files: dict[int, AttachedFile] = {}
         self._threads_in_store: set[int] = set()
         self._pool: ThreadPoolExecutor
         self._cpu_slots: _CpuSlot
@@ -85,7 +89,7 @@ class TaskRunner:
         self._cleanup.close()
         for disk in list(self._disks.values()):
             disk.connection.close()
-        for held in (self._started, self._hashed, self._encoded):
+        for held in (self._started, self._hashed, self._encoded, self._raw_files):
             held.clear()
 
     def _finish(self, number: int) -> Reply:
@@ -108,6 +112,9 @@ class TaskRunner:
             case tasks.HashBlocks():
                 blocks = self._hashed[number] = {}
                 return partial(self._hash, task, blocks, cpu)
+            case tasks.ExtendChecksum():
+                hashed = [(self._started[each], self._hashed[each]) for each in task.hashed]
+                return partial(self._extend_checksum, task, hashed, cpu)
             case tasks.EncodeChunks():
                 blocks = self._hashed.pop(task.hashed, {})
                 data = [memoryview(each) for each in task.data]
@@ -134,19 +141,26 @@ class TaskRunner:
     def _configure(self, task: tasks.Configure) -> None:
         self._cipher = KeyedCipher(task.identity) if task.identity else PLAIN
         self._cpu_slots = _cpu_slots(task.threads)
-        # The additional threads wait for IO.
-        self._pool = ThreadPoolExecutor(2 * task.threads + 2)
+        self._pool = ThreadPoolExecutor(tasks.started_tasks_max(task.threads))
         self._cleanup.callback(self._pool.shutdown, wait=False, cancel_futures=True)
 
     def _attach(self, number: int, task: tasks.Task, descriptor: SharedDescriptor) -> None:
         if isinstance(task, tasks.AttachDisk):
-            connection = NbdConnection(socket.socket(fileno=os.dup(descriptor.fileno())))
-            self._disks[number] = AttachedDisk(connection, task.compared_bytes)
+            sock = socket.socket(fileno=os.dup(descriptor.fileno()))
+            self._disks[number] = AttachedDisk(sock, task.compared_bytes)
+        elif isinstance(task, tasks.AttachFile) and task.disk < 0:
+            self._raw_files[number] = AttachedFile(descriptor, task.mapping)
+        elif isinstance(task, tasks.AttachFile):
+            disk = self._disks[task.disk]
+            disk.file = AttachedFile(descriptor, task.mapping, disk.connection.is_closed)
         else:
             self._buffer = descriptor
 
+    def _disk(self, number: int) -> AttachedDisk | AttachedFile:
+        return self._disks.get(number) or self._raw_files[number]
+
     def _hash(self, task: tasks.HashBlocks, blocks: _Blocks, cpu: _CpuSlot) -> Reply:
-        runs = task.data or self._disks[task.disk].connection.read(task.ranges)
+        runs = task.data or self._disk(task.disk).read(task.ranges)
         views = [
             memoryview(run)[at : at + CHUNK_BYTES]
             for run in runs
@@ -156,6 +170,17 @@ class TaskRunner:
             digests = list(map(self._cipher.digest, views))
         blocks.update(zip(digests, views, strict=True))
         return Reply(names=digests)
+
+    def _extend_checksum(
+        self, task: tasks.ExtendChecksum, hashed: list[tuple[Future[Reply], _Blocks]], cpu: _CpuSlot
+    ) -> Reply:
+        sha256 = self._raw_files[task.disk].sha256
+        views = [blocks[digest] for future, blocks in hashed for digest in future.result().names]
+        with cpu:
+            for view in views:
+                sha256.update(view)
+            sha256.update(bytes(task.zero_bytes))
+        return Reply(names=[sha256.digest()])
 
     def _encode(self, blocks: _Blocks, cpu: _CpuSlot) -> Reply:
         with cpu:
@@ -174,23 +199,37 @@ class TaskRunner:
         return Reply([size], [table])
 
     def _read(
-        self, task: tasks.ReadChunks, read: Callable[[], list[bytes]], cpu: _CpuSlot
+        self, task: tasks.ReadChunks, read: Callable[[], list[Buffer]], cpu: _CpuSlot
     ) -> Reply:
         with self._using_store():
-            pairs = zip(task.entries, read(), strict=True)
-        stored = [(entry[0], StoredChunk(data, bool(entry[3]))) for entry, data in pairs]
+            stored = read()
         with cpu:
-            plain = packs.decode_chunks(stored, self._cipher)
+            plain = packs.decode_chunks(task.entries, stored, self._cipher)
         intact = [index for index, chunk in enumerate(plain) if chunk]
         if task.output is Output.DISK:
-            blocks = ((at, plain[index]) for index in intact for at in task.offsets[index])
-            self._disks[task.disk].write_blocks(blocks, task.disk_bytes)
+            self._write_blocks(task, plain)
         elif task.output is Output.BUFFER:
             for index in intact:
-                write_all(self._buffer.fileno(), stored[index][1].data, task.offsets[index][0])
+                write_all(self._buffer.fileno(), memoryview(stored[index]), task.offsets[index][0])
         elif task.output is Output.HOLD:
-            self._encoded.update([stored[index] for index in intact])
-        return Reply(list(map(len, plain)), plain if task.output is Output.RETURN else ())
+            for index in intact:  # Copy the chunk, because a view would keep its whole range.
+                digest, _, _, compressed = task.entries[index]
+                self._encoded[digest] = StoredChunk(bytes(stored[index]), bool(compressed))
+        returned = list(map(bytes, plain)) if task.output is Output.RETURN else []
+        return Reply(list(map(len, plain)), returned)
+
+    def _write_blocks(self, task: tasks.ReadChunks, plain: list[Buffer]) -> None:
+        """Write the chunks, except those of a wrong length, which the daemon reports."""
+        blocks = [
+            (offset, chunk)
+            for chunk, offsets in zip(plain, task.offsets, strict=True)
+            for offset in offsets
+            if len(chunk) == min(CHUNK_BYTES, task.disk_bytes - offset)
+        ]
+        blocks.sort(key=itemgetter(0))
+        # A single chunk can fill gigabytes of the disk.
+        for start in range(0, len(blocks), tasks.TASK_CHUNKS):
+            self._disk(task.disk).write_blocks(blocks[start : start + tasks.TASK_CHUNKS])
 
     @contextmanager
     def _using_store(self) -> Iterator[None]:

@@ -14,11 +14,16 @@ from enum import StrEnum, auto
 
 import msgspec
 
-TASK_CHUNKS = 32
-"""The most chunks (2 MiB) that one task hashes, encodes or reads."""
+TASK_CHUNKS = 64
+"""The most chunks (4 MiB) that one task hashes, encodes or reads."""
 
 Entry = tuple[bytes, int, int, bool | int]
 """The fields of a `PackEntry`. The index returns the last field as a number."""
+
+
+def started_tasks_max(threads: int) -> int:
+    """Return how many started tasks keep the threads busy, while some tasks wait for IO."""
+    return threads + 3
 
 
 class _Task(msgspec.Struct, frozen=True, array_like=True, tag=True):
@@ -40,6 +45,13 @@ class AttachDisk(_Task, frozen=True):
     compared_bytes: int
 
 
+class AttachFile(_Task, frozen=True):
+    """Receives the descriptor of a `LentFile`, which belongs to `disk` or is a disk of its own."""
+
+    mapping: Sequence[tuple[int, int, int]]
+    disk: int = -1
+
+
 class AttachBuffer(_Task, frozen=True):
     """Receives the descriptor of a file in memory, which another IO process shares."""
 
@@ -53,6 +65,17 @@ class HashBlocks(_Task, frozen=True):
     data: Sequence[bytes] = ()
     disk: int = -1
     ranges: Sequence[tuple[int, int]] = ()
+
+
+class ExtendChecksum(_Task, frozen=True):
+    """Adds the blocks of the started tasks `hashed`, or zeros, to the SHA-256 of an attached file.
+
+    The result's `names` has the SHA-256 so far. The previous such task must have finished.
+    """
+
+    disk: int
+    hashed: Sequence[int] = ()
+    zero_bytes: int = 0
 
 
 class DropBlocks(_Task, frozen=True):
@@ -114,8 +137,10 @@ class ReadChunks(_Task, frozen=True):
 Task = (
     Configure
     | AttachDisk
+    | AttachFile
     | AttachBuffer
     | HashBlocks
+    | ExtendChecksum
     | DropBlocks
     | EncodeChunks
     | TakeChunks

@@ -46,14 +46,28 @@ class Signal(Protocol):
         """Wait until the event is set."""
 
 
+class LentFile(NamedTuple):
+    """An open file, in which one other process accesses data directly.
+
+    `mapping` has sorted triples of an offset in the disk, a length, and the offset in the file.
+    """
+
+    descriptor: SharedDescriptor
+    mapping: Sequence[tuple[int, int, int]]
+
+
 class LentConnection(NamedTuple):
     """An NBD connection after its handshake, for use by one other process.
 
     Below `compared_bytes`, that process must not write data that the disk already has.
+
+    The process may write the extents of `DiskWriter.allocate` to `file`. For each such write, it
+    must hold a shared flock on the file, and first check that the connection is still open.
     """
 
     descriptor: SharedDescriptor
     compared_bytes: int
+    file: LentFile | None = None
 
 
 class DiskReader(Protocol):
@@ -135,6 +149,13 @@ class DiskWriter(Protocol):
 
     async def flush(self) -> None:
         """Make the completed writes durable."""
+
+    async def allocate(self, extents: Sequence[Extent]) -> bool:
+        """Announce the sorted extents of whole blocks that the next loan overwrites.
+
+        Their content is undefined until then. No other call or loan may be in progress. Return
+        whether the extents already take up their space.
+        """
 
     def lend(self) -> AbstractContextManager[LentConnection | None]:
         """Provide a connection as `DiskReader.lend` does. `flush` also covers its writes."""

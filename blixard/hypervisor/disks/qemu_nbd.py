@@ -15,7 +15,7 @@ import shutil
 import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -25,8 +25,8 @@ from blixard.aiokit.tasks import cancel_and_wait
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.qcow2 import Qcow2Header
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter, LentConnection
-from blixard.hypervisor.disks import bitmap_files, volume_files
+from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, LentConnection, LentFile
+from blixard.hypervisor.disks import bitmap_files, preallocation, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_range
 from blixard.hypervisor.disks.nbd import ALLOCATION, NbdClient, connect_unix
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
@@ -169,9 +169,11 @@ async def open_writer(
     """Implement CheckpointBackend.write_disk. Bitmaps in the file record the writes."""
     try:
         await run_uninterrupted(_create_disk(path, size_bytes, base))
-        async with serve_disk(path, ("",), "--discard=unmap", lendable=True) as (client,):
-            yield _Writer(client)
-            await client.flush()
+        async with AsyncExitStack() as server:
+            writer = _Writer(path, server)
+            await writer.start_server()
+            yield writer
+            await writer.flush()
         await in_thread(lambda: fsync_path(path))
     except BlixardError as error:
         if error.code is Code.CONFLICT and str(path) in error.message:
@@ -180,8 +182,14 @@ async def open_writer(
 
 
 class _Writer:
-    def __init__(self, connection: NbdClient) -> None:
-        self._connection = connection
+    def __init__(self, path: Path, server: AsyncExitStack) -> None:
+        self._path, self._server = path, server
+        self._connection: NbdClient
+        self._file: LentFile | None = None
+
+    async def start_server(self) -> None:
+        serving = serve_disk(self._path, ("",), "--discard=unmap", lendable=True)
+        (self._connection,) = await self._server.enter_async_context(serving)
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
         check_range(offset, len(data), self._connection.size_bytes)
@@ -195,9 +203,28 @@ class _Writer:
 
     async def flush(self) -> None:
         await self._connection.flush()
+        if (file := self._file) is not None:  # QEMU skips the sync if it has written nothing
+            with file_errors(f"writing {self._path}"):
+                await in_thread(lambda: os.fsync(file.descriptor))
 
-    def lend(self) -> AbstractContextManager[LentConnection | None]:
-        return self._connection.lend()
+    async def allocate(self, extents: Sequence[Extent]) -> bool:
+        with file_errors(f"writing {self._path}"):
+            is_due = await in_thread(lambda: preallocation.should_preallocate(self._path, extents))
+            if is_due or self._file is not None:
+                # Stopping the server frees the file for qemu-io, and revokes the previous loan.
+                await self.flush()
+                await self._server.aclose()
+                self._file = None
+                if is_due:
+                    self._file = await preallocation.preallocate(self._path, extents)
+                await self.start_server()
+        return self._file is not None
+
+    @contextmanager
+    def lend(self) -> Iterator[LentConnection | None]:
+        with self._connection.lend() as connection:
+            assert connection is not None
+            yield connection._replace(file=self._file)
 
 
 async def _create_disk(path: Path, size_bytes: int, base: Overlay | None) -> None:

@@ -77,6 +77,9 @@ class _Writer:
         self._check()
         await asyncio.to_thread(content.zero, self._path, offset, length)
 
+    async def allocate(self, extents: Sequence[Extent]) -> bool:
+        return False
+
     async def flush(self) -> None:
         self._check()
 

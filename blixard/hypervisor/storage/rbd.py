@@ -6,7 +6,7 @@ See docs/development/decisions/112-rbd-disks.md.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
 
 from msgspec.structs import replace
@@ -338,6 +338,9 @@ class _Writer:
 
     async def flush(self) -> None:
         await self._client.flush()
+
+    async def allocate(self, extents: Sequence[Extent]) -> bool:
+        return False
 
     def lend(self) -> AbstractContextManager[LentConnection | None]:
         return self._client.lend(self._base_bytes)

@@ -8,6 +8,7 @@ A checkpoint is a point in time of a VM's disks, from which a dirty bitmap track
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -19,7 +20,6 @@ import structlog
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents, manifest, marks
 from blixard.backups.catalog import damage_warning
 from blixard.backups.concurrency import run_concurrently
@@ -29,6 +29,7 @@ from blixard.backups.health import read_health
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.raw_file import RawFile
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.verifying import DamageAssessor
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
@@ -308,11 +309,13 @@ class _BackupJob:
     async def _read_image(self, vm: VmRecord) -> StoredContent:
         async with self._ports.images.hold(vm.image_sha256) as path:
             with storage_errors(path.parent, f"read image {vm.image}"):
-                file_backup = await in_thread(partial(contents.FileBackup, path))
-            while file_backup.done_bytes < file_backup.size_bytes:
-                await self._handle.run(lambda store: file_backup.step(store.chunks))
-                self._progress(file_backup.done_bytes, file_backup.size_bytes)
-        if file_backup.sha256.hexdigest() != vm.image_sha256:
+                file = await RawFile.open(path, os.O_RDONLY)
+                with file.lend() as lent:
+                    file_backup = contents.FileBackup(lent, file.size_bytes)
+                    while file_backup.done_bytes < file.size_bytes:
+                        await self._handle.run(lambda store: file_backup.step(store.chunks))
+                        self._progress(file_backup.done_bytes, file.size_bytes)
+        if file_backup.sha256 != vm.image_sha256:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"image {vm.image} is damaged on {vm.node}, so a backup that includes it could "

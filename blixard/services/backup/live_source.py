@@ -31,6 +31,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.live_copy.source import CopyJob
 from blixard.services.backup.restore_files import write_runs
+from blixard.services.backup.restore_image import restore_image
 from blixard.services.backup.selection import record_damage, recording_damage
 from blixard.services.base.node_context import NodeContext
 
@@ -162,18 +163,8 @@ class BackupSource:
             await create_if_empty_base(images.path(image.sha256))
             return
         self._image_bytes = image.content.size_bytes
-        spans = map(
-            partial(reader.read_span, image.content),
-            range(-(-self._image_bytes // LIST_SPAN_BYTES)),
-        )
-        async with await images.begin(
-            size=None, declared_format=image.format.value, expected_sha256=image.sha256
-        ) as upload:
-            while data := await handle.run(lambda _: next(spans, b"")):
-                await upload.write(data)
-                self._add_progress(job, len(data))
-                await job.yield_to_guest()
-            await upload.commit()
+        add_progress = partial(self._add_progress, job)
+        await restore_image(images, handle, reader, image, add_progress, job.yield_to_guest)
         await self._node_ctx.image_ports.image_replicas.record(image.sha256)
         await self._node_ctx.image_ports.health.report(image.sha256, damaged=False)
 
@@ -197,8 +188,7 @@ class BackupSource:
                 await job.save_checkpoint(disk, writer, msgspec.json.encode(checkpoint))
 
             transfer = Transfer(write, partial(self._add_progress, job), start, save)
-            with writer.lend() as connection:
-                await transfer.run(handle, reader, content, connection)
+            await transfer.run(handle, reader, content, writer)
 
     def _add_progress(self, job: CopyJob, done_bytes: int) -> None:
         self._done_bytes += done_bytes

@@ -21,11 +21,13 @@ from blixard.backups import transfer
 from blixard.backups.concurrency import run_concurrently
 from blixard.backups.manifest import LIST_SPAN_BYTES, ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
+from blixard.backups.raw_file import RawFile
 from blixard.backups.reading import ContentReader, Run
 from blixard.backups.store_handle import StoreHandle
-from blixard.backups.transfer import Checkpoint, Transfer, open_reader, write_to_file
+from blixard.backups.transfer import Checkpoint, Transfer, open_reader
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import DiskWriter, LentConnection
+from blixard.hypervisor.contract.checkpoints import DiskWriter
+from blixard.hypervisor.disks.qemu_img import open_read_only
 from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import file_errors, fsync_path
@@ -40,6 +42,7 @@ from blixard.model.pool import describe_pool
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
+from blixard.services.backup.restore_image import restore_image
 from blixard.services.base.node_context import NodeContext
 from blixard.services.staging.restore_journal import (
     Journal,
@@ -140,9 +143,6 @@ class RestoreWriter:
     async def _data_bytes(self, content: StoredContent) -> int:
         return await self._handle.run(lambda _: self._reader.data_bytes(content))
 
-    async def _read_span(self, content: StoredContent, list_index: int) -> bytes:
-        return await self._handle.run(lambda _: self._reader.read_span(content, list_index))
-
     async def _free_bytes(self, pool: str) -> int:
         record = self._paths.state.pools.get(pool)
         if record is None or record.spec.capabilities.files:
@@ -182,23 +182,18 @@ class RestoreWriter:
             )
         if (stored := await images.get(image.sha256)) is not None:
             return stored
-        if self._staged_image_bytes:
-            self._total_bytes += self._staged_image_bytes
-            await self._download_image(stage)
-        else:
+        if not self._staged_image_bytes:
             self._total_bytes += image.content.size_bytes
-        upload = await images.begin(
-            size=None, declared_format=image.format.value, expected_sha256=image.sha256
-        )
-        async with upload:
-            for list_index in range(-(-image.content.size_bytes // LIST_SPAN_BYTES)):
-                if self._staged_image_bytes:
-                    data = await run_file_io(partial(_read_file_span, stage.image_file, list_index))
-                else:
-                    data = await self._read_span(image.content, list_index)
-                    self._add_progress(len(data))
-                await upload.write(data)
-            return await upload.commit()
+            return await restore_image(
+                images, self._handle, self._reader, image, self._add_progress
+            )
+        self._total_bytes += self._staged_image_bytes
+        await self._download_image(stage)
+        with file_errors(f"reading {stage.image_file}"):
+            async with open_read_only(str(stage.image_file)) as fd:
+                return await images.import_fd(
+                    fd, declared_format=image.format.value, expected_sha256=image.sha256
+                )
 
     async def _download_image(self, stage: StagedRestore) -> None:
         path, content = stage.image_file, self._body.image.content
@@ -211,7 +206,8 @@ class RestoreWriter:
             await stage.save(path, "", checkpoint)
 
         with file_errors(f"writing {path}"):
-            await self._transfer(content, partial(write_to_file, path), start, save)
+            file = await RawFile.open(path, os.O_RDWR)
+            await self._transfer(content, file.write_zeros, start, save, file)
 
     async def write_disks(self, stage: StagedRestore, spec: VmSpec) -> None:
         """Write the root disk, the volumes, the UEFI variables and the TPM state."""
@@ -293,8 +289,7 @@ class RestoreWriter:
                 await stage.save(path, pool, checkpoint)
 
             write = partial(write_runs, writer, with_zeros=base is not None or prefilled)
-            with writer.lend() as disk:
-                await self._transfer(content, write, start, save, disk)
+            await self._transfer(content, write, start, save, writer)
 
     async def _transfer(
         self,
@@ -302,7 +297,7 @@ class RestoreWriter:
         write: Callable[[list[Run]], Awaitable[None]],
         start: Checkpoint | None,
         save: Callable[[Checkpoint], Awaitable[None]],
-        disk: LentConnection | None = None,
+        disk: DiskWriter | RawFile,
     ) -> None:
         if start is not None:
             self._add_progress(start.data_bytes)
@@ -329,9 +324,3 @@ async def write_runs(writer: DiskWriter, runs: list[Run], *, with_zeros: bool) -
 
 def _digest(value: object) -> str:
     return hashlib.sha256(msgspec.json.encode(value)).hexdigest()
-
-
-def _read_file_span(path: Path, list_index: int) -> bytes:
-    with path.open("rb") as file:
-        file.seek(list_index * LIST_SPAN_BYTES)
-        return file.read(LIST_SPAN_BYTES)

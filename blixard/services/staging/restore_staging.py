@@ -73,7 +73,7 @@ class StagedRestore:
     async def save(self, path: Path, pool: str, checkpoint: Checkpoint) -> None:
         """Record the part of a file that is on stable storage."""
         old, used = self.journal.checkpoints, Counter(self.journal.bytes_by_pool)
-        used[pool] += checkpoint.data_bytes - old.get(str(path), Checkpoint()).data_bytes
+        used[pool] += checkpoint.used_bytes - old.get(str(path), Checkpoint()).used_bytes
         self.journal = replace(
             self.journal, checkpoints=old | {str(path): checkpoint}, bytes_by_pool=dict(used)
         )

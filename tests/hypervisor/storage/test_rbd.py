@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from blixard.backups.store_io.attached_disk import AttachedDisk
-from blixard.fileio.nbd_connection import NbdConnection
 from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.checkpoints import LentConnection
 from blixard.hypervisor.contract.domain import Overlay
@@ -69,16 +68,16 @@ async def test_nodes_share_one_base_image_until_its_last_clone_is_gone(
 async def test_lent_connections_write_and_read_a_clone(pool: RbdPool, image: Path) -> None:
     def attach(lent: LentConnection) -> AttachedDisk:
         sock = socket.socket(fileno=os.dup(lent.descriptor.fileno()))
-        return AttachedDisk(NbdConnection(sock), lent.compared_bytes)
+        return AttachedDisk(sock, lent.compared_bytes)
 
     overlay, driver, block = overlay_in(pool, image), driver_for(pool), b"new!" * (16 << 10)
     async with driver.open_writer(overlay.path, 2 * MIB, overlay) as writer:
         with writer.lend() as lent:
             assert lent.compared_bytes > MIB
-            attach(lent).write_blocks([(0, block)], 2 * MIB)
+            attach(lent).write_blocks([(0, block)])
     async with driver.open_reader(overlay.path) as reader:
         with reader.lend() as lent:
-            assert attach(lent).connection.read([(0, 4), (MIB, 1)]) == [b"new!", b"\xee"]
+            assert attach(lent).read([(0, 4), (MIB, 1)]) == [b"new!", b"\xee"]
 
 
 async def test_images_of_other_clusters_and_programs_are_left_alone(

@@ -26,6 +26,7 @@ from blixard.backups.store_io.tasks import (
     ReadChunks,
     WritePack,
 )
+from blixard.fileio.descriptors import SharedDescriptor
 from blixard.hypervisor.host import locks
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolMount
@@ -122,7 +123,12 @@ class _StoreConnection:
         self._storage, self.is_read_only = storage, is_read_only
         self._job = server.DirectoryJob()
 
-    def call(self, request: Request, payload: Sequence[bytes] = ()) -> tuple[Reply, list[bytes]]:
+    def call(
+        self,
+        request: Request,
+        payload: Sequence[bytes] = (),
+        descriptor: SharedDescriptor | None = None,
+    ) -> tuple[Reply, list[bytes]]:
         storage, operation = self._storage, request.operation
         if self.is_read_only and store_path.changes_store(request):
             raise store_path.ReadOnlyError(errno.EROFS, os.strerror(errno.EROFS))
@@ -132,7 +138,7 @@ class _StoreConnection:
         is_write = operation is Operation.CREATE or isinstance(request.task, WritePack)
         if is_write and storage.device_of(request.path) in storage.full:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        result = self._job.execute(request, iter(payload), None)
+        result = self._job.execute(request, iter(payload), descriptor)
         if operation is Operation.RENAME:
             storage.on_store_rename(Path(os.fsdecode(request.names[0])))
         return result

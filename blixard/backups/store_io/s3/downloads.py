@@ -9,6 +9,7 @@ from concurrent.futures import Executor, Future
 from functools import partial
 from typing import NamedTuple
 
+from blixard.backups.cipher import Buffer
 from blixard.backups.store_io.ranges import PREFETCH_BYTES_MAX, merge_ranges
 from blixard.backups.store_io.s3.client import BucketClient, Version
 
@@ -59,11 +60,11 @@ class Downloads:
 
     def read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
         """Return the data of each (offset, length) range, shortened if the object ends first."""
-        return self.start_read(key, version, ranges)()
+        return list(map(bytes, self.start_read(key, version, ranges)()))
 
     def start_read(
         self, key: str, version: Version, ranges: Sequence[tuple[int, int]]
-    ) -> Callable[[], list[bytes]]:
+    ) -> Callable[[], list[Buffer]]:
         """Start a `read`, and return a function that waits for its result."""
         spans = [_Span(key, version.id, *each) for each in merge_ranges(ranges, version.size)]
         with self._lock:
@@ -75,9 +76,11 @@ class Downloads:
         version: Version,
         ranges: Sequence[tuple[int, int]],
         downloads: dict[_Span, tuple[int, Future[bytes]]],
-    ) -> list[bytes]:
+    ) -> list[Buffer]:
         try:
-            pieces = [(start, download.result()) for start, download in downloads.values()]
+            pieces = [
+                (start, memoryview(download.result())) for start, download in downloads.values()
+            ]
         except OSError:
             # Forget the failed downloads, so that a retry makes new requests.
             key = next(iter(downloads)).key
@@ -87,7 +90,7 @@ class Downloads:
             raise
         starts = [span.start for span in downloads]
 
-        def cut(offset: int, length: int) -> bytes:
+        def cut(offset: int, length: int) -> Buffer:
             if not length or offset >= version.size:
                 return b""
             start, data = pieces[bisect_right(starts, offset) - 1]

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import count
 
+from blixard.backups.cipher import Buffer
 from blixard.backups.store_io.protocol import BucketError, Operation, Reply, Request
 from blixard.backups.store_io.s3.bucket_file import BucketFile
 from blixard.backups.store_io.s3.client import BucketClient, Version
@@ -82,13 +83,15 @@ class BucketOperations:
                 return Reply(self._query(request.operation, key, names)), []
         return Reply(), []
 
-    def start_read(self, path: str, ranges: Sequence[tuple[int, int]]) -> Callable[[], list[bytes]]:
+    def start_read(
+        self, path: str, ranges: Sequence[tuple[int, int]]
+    ) -> Callable[[], list[Buffer]]:
         """Implement `PackFiles.start_read`."""
         if (version := self._listed_version(path)) is None:
-            return lambda: self._downloads.read(path, self._look_up(path), ranges)
+            return lambda: list(self._downloads.read(path, self._look_up(path), ranges))
         return self._downloads.start_read(path, version, ranges)
 
-    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
+    def write_pack(self, path: str, parts: list[Buffer], upload_options: Sequence[int]) -> None:
         """Implement `PackFiles.write_pack`."""
         data = b"".join(parts)
         parts.clear()
