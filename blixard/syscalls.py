@@ -58,6 +58,12 @@ def copy_file_range(source_fd: int, target_fd: int, count: int, offset: int) -> 
             continue
 
 
+def release_free_memory() -> None:
+    """Return to the kernel the free pages that glibc keeps between allocations in use."""
+    if hasattr(_libc(), "malloc_trim"):
+        _libc().malloc_trim(ctypes.c_size_t(0))
+
+
 @cache
 def _libc() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)

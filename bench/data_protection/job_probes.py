@@ -57,13 +57,13 @@ def measure_memory(daemon: int, job: Job) -> Figures:
 def measure_serial_share(daemon: int, job: Job) -> Figures:
     """Return the shares of the CPU time that more threads would not divide.
 
-    The parts are the whole daemon, the main thread of qemu-nbd, and the time for which a thread of
-    the IO process has the GIL. The last part is elapsed time, and so needs an idle machine.
+    The parts are the whole daemon, the main threads of QEMU's tools, and the time for which a
+    thread of the IO process has the GIL. The last part is elapsed time, and needs an idle machine.
     """
     main_threads: dict[int, float] = {}
 
     def read_main_threads() -> None:
-        for pid in children(daemon, b"qemu-nbd"):
+        for pid in children(daemon, b"qemu-"):
             main_threads[pid] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
 
     (io_process,) = children(daemon, IO_PROCESS)
@@ -89,7 +89,7 @@ def measure_serial_share(daemon: int, job: Job) -> Figures:
         raise CannotMeasure("py-spy cannot profile the IO process")
     # A sample fails if the stack changes meanwhile, which means that a thread has the GIL.
     gil = sum(map(int, counts.groups())) / _SAMPLES_PER_SECOND
-    parts = {"daemon": own, "qemu_nbd": sum(main_threads.values()), "gil": gil}
+    parts = {"daemon": own, "qemu": sum(main_threads.values()), "gil": gil}
     parts["serial"] = sum(parts.values())
     return {f"{name}_share": seconds / total for name, seconds in parts.items()}
 

@@ -7,8 +7,9 @@ marker file can mark a pack as damaged, or as retired (about to be removed by pr
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
-from itertools import groupby
+from operator import attrgetter
 
 from blixard.backups import marks
 from blixard.backups.directory import StoreDirectory
@@ -269,13 +270,14 @@ class ChunkStore:
         self, pack_names: Collection[str], digests: Sequence[bytes]
     ) -> list[tuple[str, list[PackEntry]]]:
         """Group the chunks' entries by pack: intact packs first, entries in file order."""
-        locations = sorted(
-            (pack not in self.intact_packs, pack, entry.offset, entry)
-            for pack, entry in self.index.find(digests)
+        groups = defaultdict[str, list[PackEntry]](list)
+        for pack, entry in self.index.find(digests):
+            groups[pack].append(entry)
+        return [
+            (pack, sorted(groups[pack], key=attrgetter("offset")))
+            for pack in sorted(groups, key=lambda pack: (pack not in self.intact_packs, pack))
             if pack in pack_names and pack not in self._ignored_packs
-        )
-        groups = groupby(locations, key=lambda location: location[1])
-        return [(pack, [location[3] for location in group]) for pack, group in groups]
+        ]
 
     def _can_reuse(self, pack: str, entries: Sequence[PackEntry]) -> bool:
         is_own_pack = self._lease is not None and pack.startswith(self._lease.token)

@@ -157,7 +157,7 @@ class ChunkIndex:
             "FROM pieces CROSS JOIN packs ON id = pack"
         )
         for row in self._query_digests(select, digests):
-            yield row[0], PackEntry(*row[1:])
+            yield row[0], PackEntry._make(row[1:])
 
     def mark_needed(self, digests: Iterable[bytes]) -> None:
         """Mark chunks as needed by a backup, so that pruning keeps them.

@@ -10,6 +10,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain, islice
 from typing import NamedTuple
 
 from blixard.backups import marks
@@ -85,14 +86,16 @@ class PackReader:
         :param groups: packs, each with entries in the order of the file.
         """
         pipeline = self._directory.pipeline
-        planned = deque(read for pack, entries in groups for read in _plan_reads(pack, entries))
-        if len(planned) == 1 and len(planned[0].entries) <= TASK_CHUNKS:
-            pack, _, _, entries = planned[0]
+        # The first tasks run while the later packs are still being planned.
+        planned = (read for pack, entries in groups for read in _plan_reads(pack, entries))
+        first = list(islice(planned, 2))
+        if len(first) == 1 and len(first[0].entries) <= TASK_CHUNKS:
+            pack, _, _, entries = first[0]
             run = partial(self._run_task, pack, entries, destination)
             yield self._collect(pack, entries, destination, run)
             return
         started = deque[Callable[[], Batch]]()
-        for pack, entries in self._prefetching(planned):
+        for pack, entries in self._prefetching(chain(first, planned)):
             task = pipeline.start(destination.task(entries), self._directory.pack_path(pack))
             finish = partial(pipeline.finish, task)
             started.append(partial(self._collect, pack, entries, destination, finish))
@@ -117,12 +120,14 @@ class PackReader:
         else:
             self.count_intact(pack, entries)
 
-    def _prefetching(self, waiting: deque[_PlannedRead]) -> Iterator[_Group]:
+    def _prefetching(self, planned: Iterator[_PlannedRead]) -> Iterator[_Group]:
         """Yield the entries of each task, while the store already fetches the later ranges."""
         started, room = deque[_PlannedRead](), PREFETCH_BYTES_MAX
+        waiting = next(planned, None)
         while waiting or started:
-            while waiting and len(started) < _PREFETCHES_MAX and waiting[0].length <= room:
-                started.append(read := waiting.popleft())
+            while waiting and len(started) < _PREFETCHES_MAX and waiting.length <= room:
+                read, waiting = waiting, next(planned, None)
+                started.append(read)
                 room -= read.length
                 self._directory.heartbeat()
                 self._directory.pack_path(read.pack).prefetch(read.offset, read.length)

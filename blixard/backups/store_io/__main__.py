@@ -21,6 +21,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard import syscalls
 from blixard.backups.store_io.protocol import Connect
 from blixard.backups.store_io.server import serve
 from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
@@ -56,13 +57,15 @@ def main() -> None:
 
 
 def _serve(connection: socket.socket, bucket_file: bytes) -> None:
-    if not bucket_file:
-        serve(connection)
-        return
-    # The process of a directory should not spend time and memory on these modules.
-    from blixard.backups.store_io.s3 import server as s3_server  # noqa: PLC0415
+    if bucket_file:
+        # The process of a directory should not spend time and memory on these modules.
+        from blixard.backups.store_io.s3 import server as s3_server  # noqa: PLC0415
 
-    s3_server.serve(connection, Path(os.fsdecode(bucket_file)))
+        s3_server.serve(connection, Path(os.fsdecode(bucket_file)))
+    else:
+        serve(connection)
+    # Otherwise, the peaks of all stores add up, although their jobs run one after another.
+    syscalls.release_free_memory()
 
 
 if __name__ == "__main__":
