@@ -68,7 +68,7 @@ class StoreCache:
                 rows = self._db.execute(query, [key.name]).fetchall()
         for (stored,) in rows:
             checksum = stored[:DIGEST_BYTES]
-            value = bytes(self._directory.cipher.decrypt(stored[DIGEST_BYTES:], checksum))
+            value = self._directory.cipher.decrypt(stored[DIGEST_BYTES:], checksum)
             if hmac.compare_digest(checksum, self._checksum(key, value)):
                 return value
         return None

@@ -8,20 +8,18 @@ docs/development/decisions/099-backup-encryption-and-file-restore.md explains th
 from __future__ import annotations
 
 import io
-import os
+from contextlib import suppress
 
 import pyrage
 from blake3 import blake3
-from nacl._sodium import ffi, lib
 from nacl.exceptions import CryptoError
 from nacl.secret import Aead
 
 AGE_HEADER = b"age-encryption.org/v1\n"
 _AGE_SEGMENT_BYTES = 64 << 10
 _AGE_HEADER_BYTES_MAX = 4096
-_NONCE_BYTES = Aead.NONCE_SIZE
 
-Buffer = bytes | bytearray | memoryview
+Buffer = bytes | memoryview
 
 
 class Cipher:
@@ -36,17 +34,17 @@ class Cipher:
         """Return the digest that names a chunk, or is the checksum of a manifest or pack table."""
         return blake3(data).digest()
 
-    def encrypt(self, data: Buffer, context: bytes) -> bytes | bytearray:
+    def encrypt(self, data: Buffer, context: bytes) -> bytes:
         """Return the stored form of a chunk or a pack's table."""
         return bytes(data)
 
-    def decrypt(self, stored: Buffer, context: bytes) -> Buffer:
+    def decrypt(self, stored: Buffer, context: bytes) -> bytes:
         """Return the plaintext of data that `encrypt` produced.
 
         Return b'' if the data was modified or was encrypted with a different `context` (the
         associated data).
         """
-        return stored
+        return bytes(stored)
 
     def encrypt_manifest(self, data: bytes) -> bytes:
         """Return the content of a manifest's file."""
@@ -88,47 +86,21 @@ class KeyedCipher(Cipher):
         secret = identity.upper().encode()
         self.key_id = _derive(secret, "key id")[:8].hex()
         self._digest_key = _derive(secret, "digest")
-        self._key = _derive(secret, "encryption")
+        self._aead = Aead(_derive(secret, "encryption"))
 
     def digest(self, data: Buffer) -> bytes:
         return blake3(data, key=self._digest_key).digest()
 
-    def encrypt(self, data: Buffer, context: bytes) -> bytes | bytearray:
-        # The result is that of `Aead.encrypt`, which copies the data several times under the GIL.
-        stored = bytearray(len(data) + self.overhead_bytes)
-        stored[:_NONCE_BYTES] = nonce = os.urandom(_NONCE_BYTES)
-        source, target = ffi.from_buffer(data), ffi.from_buffer(stored)
-        status = lib.crypto_aead_xchacha20poly1305_ietf_encrypt(
-            target + _NONCE_BYTES,
-            ffi.NULL,
-            source,
-            len(data),
-            context,
-            len(context),
-            ffi.NULL,
-            nonce,
-            self._key,
-        )
-        if status:
-            raise CryptoError("libsodium has failed to encrypt")
-        return stored
+    def encrypt(self, data: Buffer, context: bytes) -> bytes:
+        # PyNaCl returns a subclass of bytes that keeps a second copy of the ciphertext.
+        return bytes(self._aead.encrypt(bytes(data), context))
 
-    def decrypt(self, stored: Buffer, context: bytes) -> Buffer:
-        if len(stored) < self.overhead_bytes:
-            return b""
-        data, source = bytearray(len(stored) - self.overhead_bytes), ffi.from_buffer(stored)
-        status = lib.crypto_aead_xchacha20poly1305_ietf_decrypt(
-            ffi.from_buffer(data),
-            ffi.NULL,
-            ffi.NULL,
-            source + _NONCE_BYTES,
-            len(stored) - _NONCE_BYTES,
-            context,
-            len(context),
-            source,  # starts with the nonce
-            self._key,
-        )
-        return b"" if status else data
+    def decrypt(self, stored: Buffer, context: bytes) -> bytes:
+        if len(stored) >= self.overhead_bytes:
+            with suppress(CryptoError):
+                nonce, ciphertext = stored[: Aead.NONCE_SIZE], stored[Aead.NONCE_SIZE :]
+                return self._aead.decrypt(bytes(ciphertext), context, bytes(nonce))
+        return b""
 
     def encrypt_manifest(self, data: bytes) -> bytes:
         stored: bytes = pyrage.encrypt(data, [self._identity.to_public()])

@@ -54,7 +54,7 @@ class PackEntry(NamedTuple):
 class StoredChunk(NamedTuple):
     """A chunk as a pack holds it. The data is valid in every store that has the same key."""
 
-    data: Buffer
+    data: bytes
     compressed: bool
 
 
@@ -77,7 +77,7 @@ def encode_chunks(chunks: Mapping[bytes, memoryview], cipher: Cipher) -> dict[by
 
 def encode_pack(
     name: str, chunks: Mapping[bytes, StoredChunk], cipher: Cipher
-) -> tuple[list[Buffer], bytes]:
+) -> tuple[list[bytes], bytes]:
     """Return the consecutive parts of the pack `name`, and its plain table."""
     table = b"".join(
         _ENTRY.pack(digest, len(chunk.data) | _COMPRESSED * chunk.compressed)
@@ -107,7 +107,7 @@ def decode_table(
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    table = bytes(cipher.decrypt(stored, name.encode()))
+    table = cipher.decrypt(stored, name.encode())
     if cipher.digest(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
         raise CorruptDataError("has a damaged chunk table")
     entries = table_entries(table, cipher)
@@ -130,7 +130,7 @@ def table_entries(table: bytes, cipher: Cipher) -> list[PackEntry]:
 
 def decode_chunks(
     entries: Iterable[tuple[bytes, int, int, int]], chunks: Iterable[Buffer], cipher: Cipher
-) -> list[Buffer]:
+) -> list[bytes]:
     """Decrypt and decompress each chunk, and verify its digest. A damaged chunk becomes b''."""
     decompress, decoded = zstandard.ZstdDecompressor().decompress, []
     for (digest, _, _, is_compressed), stored in zip(entries, chunks, strict=True):

@@ -15,8 +15,6 @@ from contextlib import suppress
 from blixard.fileio import nbd
 from blixard.fileio.nbd import NbdError, ReplyChunk
 
-_Parts = Sequence[bytes | bytearray | memoryview]
-
 
 class NbdConnection:
     """A connection for any number of threads. Reads and writes block, and raise `NbdError`.
@@ -41,7 +39,7 @@ class NbdConnection:
         pairs = zip(replies, ranges, strict=True)
         return [nbd.join_chunks(reply.result(), *each) for reply, each in pairs]
 
-    def write(self, runs: Iterable[tuple[int, _Parts]]) -> None:
+    def write(self, runs: Iterable[tuple[int, Sequence[bytes]]]) -> None:
         """Write each run, which is an offset and the consecutive parts of the data."""
         replies = [self._send(nbd.CMD_WRITE, at, sum(map(len, parts)), parts) for at, parts in runs]
         for reply in replies:
@@ -62,7 +60,7 @@ class NbdConnection:
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def _send(
-        self, kind: int, offset: int, length: int, data: _Parts = (), flags: int = 0
+        self, kind: int, offset: int, length: int, data: Sequence[bytes] = (), flags: int = 0
     ) -> Future[list[ReplyChunk]]:
         reply: Future[list[ReplyChunk]] = Future()
         with self._send_lock:

@@ -10,10 +10,9 @@ import pyrage
 import pytest
 from blake3 import blake3
 from msgspec.structs import replace
-from nacl.secret import Aead
 
 from blixard.backups import directory, manifest
-from blixard.backups.cipher import PLAIN, KeyedCipher
+from blixard.backups.cipher import PLAIN
 from blixard.backups.keys import create_key, load_cipher
 from blixard.backups.manifest import Manifest, StoredContent
 from blixard.backups.packs import CorruptDataError
@@ -206,15 +205,3 @@ def test_a_listing_reads_only_the_start_of_a_large_manifest(
 def test_a_key_for_an_unknown_store_is_refused() -> None:
     with pytest.raises(ConfigError, match='"nsa" is not a store'):
         load(None, {}, {"backup.stores": "nas=/mnt/nas", "backup.keys": "nsa=/etc/nas.key"})
-
-
-@pytest.mark.parametrize("data", [b"", b"guest data"])
-def test_chunks_are_encrypted_as_by_the_public_interface_of_pynacl(data: bytes) -> None:
-    cipher = KeyedCipher(str(pyrage.x25519.Identity.generate()))
-    key = blake3(cipher.identity.encode(), derive_key_context="blixard backup store 2 encryption")
-    reference, stored = Aead(key.digest()), bytes(cipher.encrypt(data, b"context"))
-    assert reference.decrypt(stored, b"context") == data
-    assert cipher.decrypt(reference.encrypt(data, b"context"), b"context") == data
-    assert cipher.encrypt(data, b"context") != stored
-    assert cipher.decrypt(stored, b"another") == b""
-    assert not any(cipher.decrypt(stored[:end], b"context") for end in range(len(stored)))

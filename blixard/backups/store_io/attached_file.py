@@ -14,12 +14,11 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
-from blixard.backups.cipher import Buffer
 from blixard.fileio.descriptors import SharedDescriptor
 from blixard.fileio.nbd import NbdError
 from blixard.fileio.sparse import write_all
 
-Block = tuple[int, Buffer]
+Block = tuple[int, bytes]
 
 _WRITEBACK_BYTES = 32 << 20
 
@@ -85,9 +84,9 @@ class AttachedFile:
                 fcntl.flock(self._descriptor, fcntl.LOCK_UN)
 
 
-def join_runs(blocks: Iterable[Block]) -> dict[int, list[Buffer]]:
+def join_runs(blocks: Iterable[Block]) -> dict[int, list[bytes]]:
     """Group consecutive blocks by the offset of the first block."""
-    runs: dict[int, list[Buffer]] = {}
+    runs: dict[int, list[bytes]] = {}
     start = end = -1
     for offset, data in blocks:
         start, end = start if offset == end else offset, offset + len(data)
@@ -95,7 +94,7 @@ def join_runs(blocks: Iterable[Block]) -> dict[int, list[Buffer]]:
     return runs
 
 
-def write_parts(fd: int, parts: Sequence[Buffer], offset: int) -> int:
+def write_parts(fd: int, parts: Sequence[bytes], offset: int) -> int:
     """Write up to 1024 consecutive parts, and return their length. Raises OSError."""
     length, written = sum(map(len, parts)), os.pwritev(fd, parts, offset)
     if written < length:

@@ -76,7 +76,7 @@ class _DirectoryPacks:
     ) -> Callable[[], list[Buffer]]:
         return partial(_read_ranges, Path(path), ranges)
 
-    def write_pack(self, path: str, parts: list[Buffer], upload_options: Sequence[int]) -> None:
+    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
         with closing_fd(os.open(path, _CREATE_FLAGS, 0o600)) as fd:
             offset = 0
             while parts:

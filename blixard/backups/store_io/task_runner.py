@@ -44,7 +44,7 @@ class PackFiles(Protocol):
     ) -> Callable[[], list[Buffer]]:
         """Return a function with which any thread gets the data of (offset, length) ranges."""
 
-    def write_pack(self, path: str, parts: list[Buffer], upload_options: Sequence[int]) -> None:
+    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
         """Write a new pack."""
 
 
@@ -210,15 +210,14 @@ class TaskRunner:
             self._write_blocks(task, plain)
         elif task.output is Output.BUFFER:
             for index in intact:
-                write_all(self._buffer.fileno(), memoryview(stored[index]), task.offsets[index][0])
+                write_all(self._buffer.fileno(), stored[index], task.offsets[index][0])
         elif task.output is Output.HOLD:
             for index in intact:  # Copy the chunk, because a view would keep its whole range.
                 digest, _, _, compressed = task.entries[index]
                 self._encoded[digest] = StoredChunk(bytes(stored[index]), bool(compressed))
-        returned = list(map(bytes, plain)) if task.output is Output.RETURN else []
-        return Reply(list(map(len, plain)), returned)
+        return Reply(list(map(len, plain)), plain if task.output is Output.RETURN else ())
 
-    def _write_blocks(self, task: tasks.ReadChunks, plain: list[Buffer]) -> None:
+    def _write_blocks(self, task: tasks.ReadChunks, plain: list[bytes]) -> None:
         """Write the chunks, except those of a wrong length, which the daemon reports."""
         blocks = [
             (offset, chunk)

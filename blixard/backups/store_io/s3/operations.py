@@ -91,7 +91,7 @@ class BucketOperations:
             return lambda: list(self._downloads.read(path, self._look_up(path), ranges))
         return self._downloads.start_read(path, version, ranges)
 
-    def write_pack(self, path: str, parts: list[Buffer], upload_options: Sequence[int]) -> None:
+    def write_pack(self, path: str, parts: list[bytes], upload_options: Sequence[int]) -> None:
         """Implement `PackFiles.write_pack`."""
         data = b"".join(parts)
         parts.clear()
