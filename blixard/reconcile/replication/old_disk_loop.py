@@ -176,6 +176,8 @@ class OldDiskLoop:
             layouts = (self._layout, *await ports.pools.require_local_layouts())
             with suppress(BlixardError):  # A full disk must not keep the VM's paths occupied.
                 await ports.descriptions.before_change(DataRef(DataKind.OLD_DISK, old_disk.id))
+                if (vm := ports.state().vms.get(old_disk.vm)) and vm.node == ports.node:
+                    await ports.descriptions.before_change(DataRef(DataKind.VM, vm.uuid))
             await self._merge_changes(old_disk)
             await self._save_tpm_state(old_disk.vm)
             kept = await in_thread(

@@ -22,7 +22,7 @@ from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.state_restore import vm_without_work, volume_without_work
 from blixard.state.replication.old_disks import has_awaited_old_disk
-from blixard.state.vm.lost_disks import as_created
+from blixard.state.vm.lost_disks import as_created, awaits_rebuilt_root
 from blixard.state.vm.retention import vm_of
 
 
@@ -111,6 +111,7 @@ def _with_power(state: ClusterState, finding: Finding, vm: VmRecord) -> VmRecord
     is_pending = bool(vm.restoring or vm.clone_of or vm.recovering)
     if vm.root_disk_created is False and finding.is_first_hand and not finding.is_active:
         is_pending |= has_awaited_old_disk(state, vm.uuid, vm.node)  # The root disk is replaced.
+        is_pending |= awaits_rebuilt_root(vm) and finding.guest is None
     power = vm.power
     if finding.guest is Power.RUNNING or (finding.is_active and power is Power.STOPPED):
         power = finding.guest or power

@@ -19,6 +19,7 @@ from blixard.model.replicated.members import MemberRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.state.cluster import ClusterState
+from blixard.state.vm.lost_disks import awaits_rebuilt_root
 
 T = TypeVar("T")
 
@@ -155,4 +156,4 @@ def _content(description: Description) -> object:
         old_disk=old_disk and replace(old_disk, deleting=False, data_lost=UNSET),
     )
     # The progress of these activities is volatile, but their end makes the disks complete.
-    return lasting, vm and (vm.recovering, bool(vm.live_copy))
+    return lasting, vm and (vm.recovering, bool(vm.live_copy), awaits_rebuilt_root(vm))

@@ -11,7 +11,7 @@ from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.migration import forgotten
-from tests.support.clusters.operated import OperatedCluster
+from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore
 
 
@@ -90,3 +90,38 @@ async def test_guest_that_is_shutting_down_is_not_recorded_as_paused(
     await cluster.until(lambda: cluster.vm("db").report.state == "stopping")
     await restore.restore()
     assert (cluster.vm("db").power, cluster.vm("db").report.state) == ("stopped", "stopping")
+
+
+@pytest.mark.parametrize("is_in_backup", [False, True])
+async def test_rebuild_continues_between_its_two_root_disks(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, is_in_backup: bool
+) -> None:
+    await cluster.run(f"image import {cluster.root}/tiny.img --name tiny --version 2")
+    root, volume = await cluster.add_vm("db")
+    await cluster.run("vm stop db --force")
+    await (restore := RaftRestore(cluster)).save()
+    with monkeypatch.context() as patch:
+        stall(patch, "descriptions.loop._Queue._update_due")
+        is_set_aside = stall(patch, "vm.steps.StepExecutor.run")
+        await cluster.client.rebuild_vm("db", "tiny:1")
+        await is_set_aside.wait()
+        if is_in_backup:
+            await restore.save()
+        await cluster["node1"].stop()
+    await restore.restore()
+    await cluster.run("vm start db")
+    (old_disk,) = cluster.state.old_disks.values()
+    assert (read_text(*old_disk.paths), cluster.read("db")[1]) == (root, volume)
+
+
+async def test_finished_rebuild_does_not_hide_a_lost_root_disk(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("db")
+    await cluster.run(f"image import {cluster.root}/tiny.img --name tiny --version 2")
+    await cluster.run("vm stop db --force")
+    await (restore := RaftRestore(cluster)).save()
+    await cluster.run("vm rebuild db --image tiny:2 --yes")
+    await cluster["node1"].backend.undefine(
+        cluster.vm("db").uuid, str(cluster.files("db")[0].parent)
+    )
+    await restore.restore()
+    assert "is missing" in await cluster.run("vm start db", code=None)
