@@ -23,6 +23,20 @@ def is_settled(state: ClusterState, description: Description) -> bool:
     return origin is not None and description.version <= origin.version
 
 
+def repeats_confirmed_record(state: ClusterState, description: Description) -> bool:
+    """Return whether a pooled disk's node has already given the state its own record of the disk.
+
+    The description in the pool is written second, and can have a higher version. The pool's scan
+    misses that description if a restore, a clone or a creation has yet to provide the disk.
+    """
+    origin, node = state.record_origins.get(subject_of(description)), description.node
+    record = description.vm or next(iter(description.volumes), None)
+    if record is None or origin is None or not origin.is_confirmed or origin.node != node:
+        return False
+    pool = record.location.pool
+    return pool in state.pools and not needs_scan(state, node, pool)
+
+
 def is_undecided(state: ClusterState, description: Description) -> bool:
     """Return whether the described data waits for an operator."""
     return state.catch_up is not None and any(

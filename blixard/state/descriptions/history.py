@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, Description
-from blixard.state.catch_up_status import is_settled, is_undecided
+from blixard.state.catch_up_status import is_settled, is_undecided, repeats_confirmed_record
 from blixard.state.cluster import ClusterState
 
 
@@ -24,7 +24,11 @@ def is_newer(state: ClusterState, description: Description, position: DataVersio
     return (
         description.cluster_id != state.cluster_id
         or description.version > position
-        or not (is_in_history(state, description.version) or is_settled(state, description))
+        or not (
+            is_in_history(state, description.version)
+            or is_settled(state, description)
+            or repeats_confirmed_record(state, description)
+        )
         or is_undecided(state, description)
     )
 

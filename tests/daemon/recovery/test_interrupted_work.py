@@ -6,10 +6,12 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.reconcile.migration import forgotten
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore
@@ -125,3 +127,27 @@ async def test_finished_rebuild_does_not_hide_a_lost_root_disk(cluster: Operated
     )
     await restore.restore()
     assert "is missing" in await cluster.run("vm start db", code=None)
+
+
+async def test_disk_that_reaches_its_pool_after_the_scan_can_be_deleted(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_shared_pool()
+    await cluster.run("vm create db --image tiny --disk 2MiB")
+    await cluster.run("vm backup create db")
+    await (restore := RaftRestore(cluster)).save()
+    with monkeypatch.context() as patch:
+        is_described = stall(patch, "vm.steps.install_restored_files")
+        await cluster.client.restore_vm("db", new_name="copy", pool="shared")
+        await is_described.wait()
+        await cluster.run("vm update db --add-label log=longer")
+        descriptions = cluster["node1"].context.guest_ports().descriptions
+        ref = DataRef(DataKind.VM, cluster.vm("copy").uuid, "shared")
+        late = replace(await descriptions.store.read(ref), version=descriptions.position())
+        await descriptions.store.write(ref, late)
+        await cluster["node1"].stop()
+    await restore.restore()
+    (disk,) = cluster.files("copy")
+    assert disk.exists()
+    await cluster.run("vm delete copy --force")
+    assert not disk.exists()
