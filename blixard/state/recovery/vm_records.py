@@ -82,13 +82,14 @@ def set_aside(
     vm = replace(vm, spec=replace(vm.spec, disks=disks), recovery=UNSET, moving=UNSET)
     former = replace(state, volumes=state.volumes.update(unused))
     table = record_old_disk(former, vm, vm.node, unused).old_disks
-    new = next(table[key] for key in table if key not in state.old_disks)
+    state = operations.cancel_cleanup(state, vm.uuid, vm.node)
+    if (new := next((table[key] for key in table if key not in state.old_disks), None)) is None:
+        return replace(state, old_disks=table)  # The files join a rebuild's former root disk.
     assert new.origin is not UNSET
     # The time of a superseded copy is unknown, and must not outrank later replicas and backups.
     origin = replace(new.origin, data_at_ms=vm.since_ms)
     if is_diverged:
         origin = replace(new.origin, is_diverged=True)
-    state = operations.cancel_cleanup(state, vm.uuid, vm.node)
     return replace(state, old_disks=table.insert(new.id, replace(new, origin=origin)))
 
 

@@ -116,19 +116,6 @@ async def test_rebuild_continues_between_its_two_root_disks(
     assert (read_text(*old_disk.paths), cluster.read("db")[1]) == (root, volume)
 
 
-async def test_finished_rebuild_does_not_hide_a_lost_root_disk(cluster: OperatedCluster) -> None:
-    await cluster.add_vm("db")
-    await cluster.run(f"image import {cluster.root}/tiny.img --name tiny --version 2")
-    await cluster.run("vm stop db --force")
-    await (restore := RaftRestore(cluster)).save()
-    await cluster.run("vm rebuild db --image tiny:2 --yes")
-    await cluster["node1"].backend.undefine(
-        cluster.vm("db").uuid, str(cluster.files("db")[0].parent)
-    )
-    await restore.restore()
-    assert "is missing" in await cluster.run("vm start db", code=None)
-
-
 async def test_disk_that_reaches_its_pool_after_the_scan_can_be_deleted(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

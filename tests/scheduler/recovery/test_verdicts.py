@@ -28,7 +28,7 @@ from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import NodeRecord, Restoring, VmRecord, VmReport
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, NicSpec, Power, PowerAction, VmSpec, VmState
-from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
+from blixard.model.vm_recovery import OldDiskOrigin, OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.recovery.catch_up import plan_catch_up
 from blixard.scheduler.recovery.findings import list_findings
@@ -37,6 +37,7 @@ from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.descriptions.content import has_same_records
 from blixard.state.descriptions.history import is_newer, with_gap
 from blixard.state.nodes.state_restore import restored
 from blixard.state.recovery.progress import begin_catch_up
@@ -119,6 +120,27 @@ def test_disks_outrank_a_replica_that_has_seen_a_later_request(order: tuple[str,
         recovery.scan(node, found[node])
         assert not recovery.db.restoring
     assert (recovery.db.spec, recovery.state.volumes["data"].uuid) == (SPEC, DATA.uuid)
+
+
+def test_vm_leaves_a_node_that_has_yet_to_set_its_former_root_disk_aside() -> None:
+    origin = OldDiskOrigin(
+        data_at_ms=0, pools={"": ""}, image_sha256="", disk_bytes=1, is_root_only=True
+    )
+    recovery = Recovery(
+        old_disks={"old": OldDiskRecord("old", DB.uuid, "db", "n1", 0, origin=origin)}
+    )
+    recovery.state = vm_table.put(recovery.state, replace(recovery.db, root_epoch=1))
+    recovery.commit("n1", FinishScan())
+    recovery.scan("n2", disks("n2", 20, epoch=2))
+    (old_disk,) = recovery.state.old_disks.values()
+    assert (recovery.db.node, old_disk.volumes) == ("n2", {DATA.uuid: "data"})
+
+
+def test_end_of_a_rebuild_is_described_so_that_no_blank_disk_hides_a_loss() -> None:
+    finished = disks("n1", 20, root_epoch=1)
+    pending = disks("n1", 20, root_epoch=1, root_disk_created=False)
+    assert not has_same_records(pending.description, finished.description)
+    assert Recovery().plan("n1", replace(finished, path="")) is None
 
 
 def test_described_requests_do_not_disturb_a_running_guest() -> None:
