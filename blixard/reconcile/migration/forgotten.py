@@ -31,7 +31,7 @@ RETRY_SECONDS = 5.0
 
 async def trash_forgotten_copies(ports: ReconcilePorts) -> None:
     """Return when no note is left. Every state restore restarts the daemon, and so this task."""
-    while notes := await incoming_notes.read_all(ports.pools.paths.data):
+    while notes := await incoming_notes.read_all(ports.pools.paths.data, ports.state().cluster_id):
         for note in notes:
             try:
                 if not must_wait(ports.state(), ports.node, note):

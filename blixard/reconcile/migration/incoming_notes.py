@@ -1,6 +1,6 @@
 """Stores which migration owns the files of an incoming VM, which have no description yet.
 
-A note is a file with the operation's ID and the volumes' UUIDs, one per line.
+A note is a file whose lines are the cluster's ID, the operation's ID and each volume's UUID.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ class IncomingNote(NamedTuple):
     """The ID of a migration, with the UUIDs of its VM and volumes."""
 
     vm: str
+    cluster_id: str
     operation: str
     volumes: tuple[str, ...]
 
@@ -27,7 +28,7 @@ async def write(data: Layout, note: IncomingNote) -> None:
     def write_file() -> None:
         if not data.incoming_notes.exists():
             make_directory(data.incoming_notes)
-        content = "\n".join((note.operation, *note.volumes))
+        content = "\n".join((note.cluster_id, note.operation, *note.volumes))
         write_private(data.incoming_notes / note.vm, content.encode())
 
     with file_errors("preparing for the migration"):
@@ -40,15 +41,15 @@ async def read(data: Layout, uuid: str) -> IncomingNote | None:
         return await in_thread(partial(_read_file, data, uuid))
 
 
-async def read_all(data: Layout) -> list[IncomingNote]:
-    """Return the notes of all VMs."""
+async def read_all(data: Layout, cluster_id: str) -> list[IncomingNote]:
+    """Return a cluster's notes. A host without its log runs an empty cluster until it rejoins."""
 
     def read_files() -> list[IncomingNote]:
         names = sorted(path.name for path in data.incoming_notes.glob("*"))
         return [note for uuid in filter(UUID.fullmatch, names) if (note := _read_file(data, uuid))]
 
     with file_errors(f"reading {data.incoming_notes}"):
-        return await in_thread(read_files)
+        return [note for note in await in_thread(read_files) if note.cluster_id == cluster_id]
 
 
 async def remove(data: Layout, uuid: str) -> None:
@@ -60,7 +61,7 @@ async def remove(data: Layout, uuid: str) -> None:
 
 def _read_file(data: Layout, uuid: str) -> IncomingNote | None:
     try:
-        operation, *volumes = (data.incoming_notes / uuid).read_text(errors="replace").split("\n")
-    except FileNotFoundError:
+        cluster_id, operation, *volumes = (data.incoming_notes / uuid).read_text().split("\n")
+    except (FileNotFoundError, ValueError):  # A damaged note identifies nothing.
         return None
-    return IncomingNote(uuid, operation, tuple(filter(UUID.fullmatch, volumes)))
+    return IncomingNote(uuid, cluster_id, operation, tuple(filter(UUID.fullmatch, volumes)))

@@ -37,7 +37,8 @@ async def admit_incoming(ports: ReconcilePorts, operation: OperationRecord, vm: 
         await ports.gate.admit(data, _cause(is_own=is_own), ends_guest=is_own)
     except DeletionRefusedError as error:
         raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
-    await incoming_notes.write(paths.data, IncomingNote(vm.uuid, operation.id, volumes))
+    note = IncomingNote(vm.uuid, paths.state.cluster_id, operation.id, volumes)
+    await incoming_notes.write(paths.data, note)
 
 
 async def forget_incoming(ports: ReconcilePorts, operation: OperationRecord) -> None:
