@@ -15,6 +15,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.catch_up_status import may_lack_newer_copies
 from blixard.state.vm import crashes
 
 _log = structlog.get_logger(__name__)
@@ -86,7 +87,7 @@ class CrashRestartLoop:
                 return
             if crashes.pending_crash(vm) is None:
                 return
-            if crashes.restart_blocker(state, vm):
+            if crashes.restart_blocker(state, vm) or may_lack_newer_copies(state):
                 continue
             try:
                 outcome = await ports.propose(command)

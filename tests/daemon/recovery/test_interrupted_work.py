@@ -13,6 +13,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.reconcile.migration import forgotten
+from blixard.state.vm import crashes
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore
 
@@ -138,3 +139,17 @@ async def test_disk_that_reaches_its_pool_after_the_scan_can_be_deleted(
     assert disk.exists()
     await cluster.run("vm delete copy --force")
     assert not disk.exists()
+
+
+async def test_crashed_guest_restarts_only_when_no_host_can_have_a_newer_copy(
+    cluster: OperatedCluster,
+) -> None:
+    restore = await saved_with_vm(cluster)
+    await cluster.run("vm update db --on-crash restart")
+    await restore.restore()
+    await cluster["node1"].backend.crash(cluster.vm("db").uuid)
+    await cluster.until(lambda: cluster.vm("db").crash)
+    await asyncio.sleep(3 * crashes.delay_seconds(cluster.vm("db").crash))
+    assert cluster.vm("db").report.state == "failed"
+    await restore.bring_back("node2")
+    await cluster.until(lambda: cluster.vm("db").report.state == "running")
