@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from blixard.config.settings import Settings
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.daemon.cluster.force_new_cluster import PreparedRecovery, prepare_without_log
+from blixard.daemon.joining.staging import pki_directory
 from blixard.hypervisor.host import description_files
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
@@ -69,7 +70,7 @@ def former_cluster_id(data_dir: Path) -> str:
 
 def read_certificate(data_dir: Path, name: str) -> x509.Certificate:
     """Return the first certificate of a file in pki, or raise FAILED_PRECONDITION."""
-    path = data_dir / "pki" / name
+    path = pki_directory(data_dir) / name
     try:
         return x509.load_pem_x509_certificates(path.read_bytes())[0]
     except (OSError, ValueError) as error:

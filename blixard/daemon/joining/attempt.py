@@ -22,7 +22,7 @@ from blixard.model.syntax import request_id as ids
 from blixard.security import keyfiles
 from blixard.security.certificate_request import new_request
 from blixard.security.certificates import PrivateKey, key_pem, new_key
-from blixard.security.peer_id import PeerKey, new_peer_key, peer_key_pem
+from blixard.security.peer_id import PeerKey, new_peer_key, peer_key_pem, read_peer_key
 
 DIRECTORY = "joining"
 _FILE = "attempt"
@@ -67,7 +67,7 @@ def load_or_create(
     The stored attempt is used only if it has the same token, name, address and `witness`.
 
     :param peer_key: an existing Ed25519 key, which identifies the host to its peers and relays. By
-        default, a new key is generated.
+        default, the key of an unfinished attempt is kept, or a new key is generated.
     :raises OSError: if the attempt cannot be stored.
     """
     directory = data_dir / DIRECTORY
@@ -88,6 +88,9 @@ def load_or_create(
             == (token_id, name, address, witness)
         ):
             return stored
+        if stored is not None and stored.peer_key_pem and stored.request.name == name:
+            # The cluster may have admitted the stored attempt, and knows the host by that key.
+            peer_key = peer_key or read_peer_key(stored.peer_key_pem)
         shutil.rmtree(directory)
     key, peer_key = new_key(), peer_key or new_peer_key()
     signing_request = new_request(key, name=name, names=names, peer_key=peer_key)

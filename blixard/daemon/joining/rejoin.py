@@ -18,7 +18,8 @@ from blixard.daemon.joining import staging
 from blixard.daemon.joining.joiner import Joiner
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.security import authority, enrolment
-from blixard.security.node_identity import NodeIdentity
+from blixard.security.node_identity import NodeIdentity, identity_of
+from blixard.security.pki import NODE_FILE
 
 
 async def rejoin(settings: Settings, addresses: Sequence[str], token: str) -> NodeIdentity:
@@ -28,11 +29,28 @@ async def rejoin(settings: Settings, addresses: Sequence[str], token: str) -> No
     which knows nothing of the networks and the security groups of the running guests.
     """
     data_dir = Path(settings.node.data_dir)
-    cluster_id = await in_thread(partial(_check_rejoin, settings, token))
-    identity = await Joiner(settings, old_cluster_id=cluster_id).stage(addresses, token)
-    await in_thread(partial(staging.commit, data_dir))
+    if await in_thread(partial(staging.is_committed, data_dir)):  # by an interrupted run
+        await in_thread(partial(require_stopped_daemon, settings))
+    else:
+        await _stage(settings, addresses, token)
+        await in_thread(partial(staging.commit, data_dir))
     await in_thread(partial(staging.complete, data_dir))
-    return identity
+    return identity_of(await in_thread(partial(read_certificate, data_dir, NODE_FILE)))
+
+
+async def _stage(settings: Settings, addresses: Sequence[str], token: str) -> None:
+    cluster_id = await in_thread(partial(_check_rejoin, settings, token))
+    try:
+        await Joiner(settings, old_cluster_id=cluster_id).stage(addresses, token)
+    except BlixardError as error:
+        if (error.code, error.field) != (Code.ALREADY_EXISTS, "name"):
+            raise
+        # The cluster advises removing the member, which would delete the records of its VMs.
+        why = (
+            f"{settings.node.name} is already a member: see 'If a host cannot rejoin' in "
+            "docs/operations/rebuild.md"
+        )
+        raise BlixardError(error.code, why) from error
 
 
 def _check_rejoin(settings: Settings, token: str) -> str:

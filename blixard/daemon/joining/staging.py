@@ -148,6 +148,17 @@ def complete(data_dir: Path) -> bool:
     return True
 
 
+def is_committed(data_dir: Path) -> bool:
+    """Return whether a switch awaits `complete`. Blocking."""
+    return (data_dir / _COMMITTED_DIR).exists()
+
+
+def pki_directory(data_dir: Path) -> Path:
+    """Return the directory with the node's keys, even during an interrupted switch. Blocking."""
+    committed = data_dir / _COMMITTED_DIR / "pki"
+    return committed if committed.exists() else data_dir / "pki"
+
+
 def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
     """Return the members that the cluster had when this node joined. Blocking.
 

@@ -30,6 +30,7 @@ from blixard.services.base.ports import ClusterSwitch
 from blixard.services.replication.last_copies import check_before_leaving
 from blixard.services.validation.version_gate import check_levels
 from blixard.services.views.members import address_view
+from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.nodes.enrolments import enrolment_blocker
@@ -72,6 +73,10 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
     witness = WitnessRecord(version=request.version, level=request.level)
 
     def decide(state: ClusterState) -> Decision:
+        if admitted := _interrupted_rejoin(state, request, peer_id):
+            _check_renewal_token(ctx)
+            spend = c.RevokeEnrolment(id=ctx.call.principal.name)
+            return Decision(body=spend, memo=str(admitted.id).encode())
         enrolment = state.enrolments.get(ctx.call.principal.name)
         member = MemberRecord(
             name=request.name,
@@ -120,6 +125,21 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         ),
         agent=member.role is MemberRole.AGENT,
     )
+
+
+def _interrupted_rejoin(
+    state: ClusterState, request: r.JoinClusterRequest, peer_id: str
+) -> MemberRecord | None:
+    """Return the member that a recovered cluster has admitted for the caller's unfinished join.
+
+    Removing that member would delete the records of its VMs. Its Raft ID is still unused, because a
+    host keeps the peer key only of an unfinished join. A host with relays always keeps its key.
+    """
+    member = state.members.get(request.name)
+    if member is None or not peer_id or request.relays or not needs_scan(state, member.name):
+        return None
+    admitted = (member.peer_id, member.address, member.is_witness)
+    return member if admitted == (peer_id, request.address, request.witness) else None
 
 
 def _check_renewal_token(ctx: CallContext) -> None:
