@@ -13,6 +13,7 @@ from blixard.config.settings import Settings
 from blixard.config.text_files import read_text
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.daemon.joining import staging
+from blixard.daemon.pause_request import REQUEST_FILE
 from blixard.model.errors import BlixardError, Code
 from blixard.security import enrolment
 
@@ -39,6 +40,9 @@ async def join_at_startup(settings: Settings, on_status: Callable[[str], None]) 
         ):
             token = await in_thread(lambda: _read_token(Path(settings.cluster.join_token_file)))
             await _join(settings, token, on_status)
+            # The members have reported any restore of etcd. A new member's report would count as a
+            # second restore, and revoke the new tokens.
+            await in_thread(lambda: (data_dir / REQUEST_FILE).unlink(missing_ok=True))
             await in_thread(lambda: staging.commit(data_dir))
             await in_thread(lambda: staging.complete(data_dir))
     except OSError as error:
