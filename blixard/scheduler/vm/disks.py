@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import ImageFormat
 from blixard.model.pool import describe_pool, stored_pool_name
 from blixard.model.replicated import commands as c
@@ -71,6 +71,8 @@ def resolve_media(
             created.append(volume)
         else:
             attached_vm = state.vm_by_volume(disk.volume)
+            if attached_vm is None:
+                _check_not_lost(volume, f"{field}.volume")
             _check_attachable(
                 state,
                 volume,
@@ -219,6 +221,17 @@ def _check_attachable(
             f"volume {volume.name} is attached to VM {attached_vm.name}, or that guest has not "
             "released it yet: detach the volume first",
             field=field,
+        )
+
+
+def _check_not_lost(volume: VolumeRecord, field: str) -> None:
+    if volume.report.lost:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"volume {volume.name} is lost, and would keep the VM from starting: 'blixard status' "
+            "shows the remedy",
+            field=field,
+            reason=Reason.DISK_LOST,
         )
 
 

@@ -188,6 +188,8 @@ def _volume_blocker(state: ClusterState, deleted: DeletedVmRecord, name: str) ->
         return "was deleted or transferred to another tenant"
     if (other := state.vm_by_volume(name)) is not None:
         return f"is attached to VM {other.name}"
+    if volume.report.lost:
+        return "is lost"
     if volume.location.target is not None:
         message = f"volume {name} is moving to another pool: wait until the move is complete"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="name", retry_after=1.0)

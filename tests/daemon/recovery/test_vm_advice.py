@@ -226,6 +226,9 @@ async def test_deletion_of_a_lost_volume_keeps_its_backup(cluster: OperatedClust
     await cluster.run("vm stop web")
     volume.unlink()
     await cluster["node1"].restart()
+    await cluster.problem("volume_lost", "volume/web-data")
+    for command in ("update web", "create new --image tiny"):
+        assert "web-data is lost" in await cluster.run(f"vm {command} --volume web-data", code=1)
     await cluster.follow("volume_lost", "volume/web-data")
     await cluster.assert_backup_has("web", data)
 
