@@ -46,4 +46,6 @@ def _changed_keys(old: Mapping[str, object], new: Mapping[str, object]) -> set[s
     if old is new:
         return set()
     changed = {key for key, record in new.items() if old.get(key) is not record}
+    if len(old) + sum(key not in old for key in changed) == len(new):
+        return changed  # No key was removed, which spares a second pass.
     return changed | {key for key in old if key not in new}

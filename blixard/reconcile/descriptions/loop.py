@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.pacing import paced_in_background
+from blixard.aiokit.pacing import in_slices, paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
@@ -49,7 +49,11 @@ class DescriptionLoop:
         """Start the loop. The node must have caught up with the log."""
         self._descriptions.on_pending = self._enqueue
         self._tasks.append(
-            spawn_restarting(self._watch_state, name="descriptions", on_failure=self._on_failure)
+            spawn_restarting(
+                lambda: paced_in_background(self._watch_state()),
+                name="descriptions",
+                on_failure=self._on_failure,
+            )
         )
 
     async def close(self) -> None:
@@ -66,7 +70,8 @@ class DescriptionLoop:
             found = {NODE_DATA: ""}
         async for _ in self._watch():
             if (state := self._state()).level >= DESCRIPTIONS_LEVEL:
-                for ref, volume_name in (found | changed_data(seen, state, self._node)).items():
+                changed = found | changed_data(seen, state, self._node)
+                async for ref, volume_name in in_slices(changed.items()):
                     self._enqueue(ref, volume_name)
                 found, seen = {}, state
 
