@@ -26,6 +26,8 @@ class RecordOrigin(Value, frozen=True):
     :param power_generation: the VM's value at that time, which reveals later power requests.
     :param is_confirmed: whether `node` has found the data.
     :param change: what the catch-up has changed; '' for a record from the restored state.
+    :param requests: the settings that callers have changed since the recovery, or "deletion".
+    :param dropped_requests: the requests that the catch-up has undone, until they are repeated.
     """
 
     version: DataVersion = UNVERSIONED
@@ -33,15 +35,22 @@ class RecordOrigin(Value, frozen=True):
     power_generation: int = 0
     is_confirmed: bool = False
     change: str = ""
+    requests: tuple[str, ...] = ()
+    dropped_requests: tuple[str, ...] = ()
 
 
 class UndecidedData(Value, frozen=True):
-    """Data that stays untouched until an operator acts. `reason` includes the remedy."""
+    """Data that stays untouched until an operator acts.
+
+    :param reason: includes the remedy.
+    :param volumes: the UUIDs of the volumes that belong to the described VM.
+    """
 
     node: str
     ref: DataRef
     version: DataVersion
     reason: str
+    volumes: tuple[str, ...] = ()
 
 
 class CatchUpRecord(Value, frozen=True):

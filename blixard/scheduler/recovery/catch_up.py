@@ -171,8 +171,9 @@ def _is_in_use(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether a guest may have written to the recorded disks since the recovery."""
     if needs_scan(state, vm.node) or "" in lost_disks(vm):
         return False
-    origin = state.record_origins.get(vm.uuid)
-    return origin is None or origin.power_generation != vm.power_generation or _is_on(vm)
+    # A VM without an origin was added from a backup, and counts its power requests from zero.
+    origin = state.record_origins.get(vm.uuid, RecordOrigin())
+    return origin.power_generation != vm.power_generation or _is_on(vm)
 
 
 def _is_on(vm: VmRecord) -> bool:
@@ -189,7 +190,8 @@ def _is_cleanup_ordered(state: ClusterState, node: str, vm: VmRecord) -> bool:
 
 
 def _undecided(finding: Finding, reason: str) -> UndecidedData:
-    return UndecidedData(finding.node, finding.ref, finding.description.version, reason)
+    volumes = tuple(volume.uuid for volume in finding.description.volumes)
+    return UndecidedData(finding.node, finding.ref, finding.description.version, reason, volumes)
 
 
 def _still_undecided(state: ClusterState, finding: Finding) -> UndecidedData | None:

@@ -13,7 +13,7 @@ from blixard.state.descriptions.content import volumes_of
 _PARTS: Mapping[str, Callable[[VmRecord], object]] = {
     "name": attrgetter("name"),
     "tenant": attrgetter("owner"),
-    "settings": attrgetter("spec"),
+    "settings": attrgetter("spec", "user_data_fingerprint", "platform", "home"),
     "root disk": attrgetter("location.pool", "disk_bytes", "image_sha256"),
     "snapshots": attrgetter("kept_snapshots"),
     "power state": attrgetter("power"),
@@ -45,7 +45,7 @@ def _describe_vm(state: ClusterState, command: CatchUp, vm: VmRecord) -> str:
         return f"VM {vm.name} was deleted, and its disks are retained on {vm.node}"
     if (current := state.vms.get(vm.uuid)) is None:
         how = "undeleted" if vm.uuid in state.deleted_vms else "created"
-        return f"VM {vm.name} was {how}, and is on {vm.node}"
+        return f"VM {vm.name} was {how}, and was found on {vm.node}"
     if current.node != vm.node:
         return f"VM {vm.name} has moved from {current.node} to {vm.node}"
     parts = [name for name, part in _PARTS.items() if part(current) != part(vm)]
@@ -55,4 +55,4 @@ def _describe_vm(state: ClusterState, command: CatchUp, vm: VmRecord) -> str:
     if parts:
         return f"VM {vm.name} on {vm.node} has changed: {', '.join(parts)}"
     earlier = command.expect_origin.change if command.expect_origin else ""
-    return earlier or f"VM {vm.name} on {vm.node} has its newer record"
+    return earlier or f"VM {vm.name} on {vm.node} has a newer record with the same settings"

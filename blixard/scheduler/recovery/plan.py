@@ -28,7 +28,7 @@ def recovery_plan(state: ClusterState, now_ms: int) -> RecoveryPlan:
         awaited_nodes=tuple(nodes),
         awaited_pools=tuple(sorted({name for name, _ in pools})),
         changes=tuple(sorted(filter(None, (o.change for o in state.record_origins.values())))),
-        undecided=tuple(sorted(_undecided(state))),
+        undecided=tuple(sorted((*_undecided(state), *_dropped_requests(state)))),
         deletions=tuple(sorted(_deletions(state, now_ms))),
     )
 
@@ -38,7 +38,8 @@ def _undecided(state: ClusterState) -> Iterator[str]:
         if data.node in state.nodes and data.ref.pool in {"", *state.pools}:
             yield f"{data.node}: {data.reason}"
     for old in state.old_disks.values():
-        if old.origin and old.origin.is_diverged and not old.deleting:
+        is_diverged = old.split_brain_at_ms or (old.origin and old.origin.is_diverged)
+        if is_diverged and not old.deleting:
             yield f"{old.node}: old disk {old.id} may have writes that VM {old.name} lacks"
     missing = "lost, or deleted after the state backup"
     for vm in state.vms.values():
@@ -49,7 +50,20 @@ def _undecided(state: ClusterState) -> Iterator[str]:
             yield f"{volume.node}: volume {volume.name} was {missing}"
 
 
+def _dropped_requests(state: ClusterState) -> Iterator[str]:
+    for kind, records in (("VM", state.vms), ("volume", state.volumes)):
+        for record in records.values():
+            if (origin := state.record_origins.get(record.uuid)) and origin.dropped_requests:
+                yield (
+                    f"{record.node}: the newer record of {kind} {record.name} has undone requests "
+                    f"since the restore: {', '.join(origin.dropped_requests)}. Repeat those that "
+                    "still apply"
+                )
+
+
 def _deletions(state: ClusterState, now_ms: int) -> Iterator[str]:
+    if state.is_rehearsal:  # The pause never ends.
+        return
     for deleted in state.deleted_vms.values():
         if deleted.expires_at_ms <= now_ms and not needs_scan(state, deleted.vm.node):
             yield f"the deleted VM {deleted.vm.name} on {deleted.vm.node}, which has expired"

@@ -19,6 +19,7 @@ from blixard.model.syntax import validate
 from blixard.model.syntax.static_addresses import canonical
 from blixard.model.vm import NicSpec
 from blixard.scheduler.vm import static_addresses
+from blixard.state.catch_up_status import awaited_nodes
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.network.usage import (
@@ -96,6 +97,8 @@ def replace_macs(text: str, old_nics: Sequence[NicSpec], new_nics: Sequence[NicS
 
 def _free_macs(state: ClusterState, name: str, used_macs: Set[str]) -> Iterator[str]:
     """Yield unused MACs in QEMU's locally administered range."""
+    if state.catch_up and awaited_nodes(state):
+        name += f"/{state.incarnation}"  # An awaited host may run an unknown VM of the same name.
     for attempt in count():
         digest = hashlib.sha256(f"{state.cluster_id}/{name}/{attempt}".encode()).digest()
         mac = f"52:54:00:{digest[:3].hex(':')}"

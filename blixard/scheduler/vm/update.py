@@ -32,6 +32,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
+from blixard.scheduler.recovery.warnings import request_warnings
 from blixard.scheduler.vm import (
     addresses,
     ha_checks,
@@ -390,6 +391,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
         warnings=(
             *transfer.warnings,
+            *request_warnings(state, record, body),
             *_resume_warnings(record, power_change),
             *_placement_warnings(state, record, spec),
             *platform.cpu_model_warnings(state, record, spec),

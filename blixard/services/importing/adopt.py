@@ -16,7 +16,6 @@ import structlog
 from blixard.aiokit.blocking import in_thread
 from blixard.foreign_vms import conversion
 from blixard.foreign_vms.machine import Machine
-from blixard.hypervisor.contract.adoption import require_discardable
 from blixard.hypervisor.host import nvram_tpm
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
@@ -54,10 +53,7 @@ async def discard_foreign_domain(
 ) -> r.DiscardForeignDomainReply:
     """Remove an orphaned domain or volume, which the cluster no longer has a record of."""
     if request.domain.startswith(orphans.VOLUME_PREFIX):
-        volume = require_discardable(
-            await in_thread(partial(orphans.orphaned_volumes, ctx.node_ctx)), request.domain
-        )
-        await orphans.discard_volume(ctx.node_ctx, Path(volume.disk_path))
+        await orphans.discard_volume(ctx.node_ctx, request.domain)
     else:
         await orphans.discard_domain(ctx.node_ctx, request.domain)
     _log.warning(

@@ -6,8 +6,10 @@ orphans' domains, disks and backing images are kept until an operator adopts or 
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.adoption import OrphanPredicate, require_discardable
 from blixard.hypervisor.host.layout import TRASH_PREFIX
 from blixard.model.errors import BlixardError, Code
@@ -35,7 +37,8 @@ def orphan_predicate(node_ctx: NodeContext) -> OrphanPredicate:
 
 def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
     """Return the volume files that have no record, each presented as a domain. Blocking."""
-    recorded = {volume.uuid for volume in node_ctx.state_machine.state.volumes.values()}
+    state = node_ctx.state_machine.state
+    recorded = {volume.uuid for volume in state.volumes.values()} | _held_volumes(node_ctx)
     files = sorted(node_ctx.files.volumes.glob("*.qcow2"))
     return tuple(
         ForeignDomain(
@@ -49,8 +52,25 @@ def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
     )
 
 
-async def discard_volume(node_ctx: NodeContext, path: Path) -> None:
+def _held_volumes(node_ctx: NodeContext) -> set[str]:
+    """Return the volumes of second copies of VMs, which will become part of old disks."""
+    state, node = node_ctx.state_machine.state, node_ctx.node
+    undecided = state.catch_up.undecided if state.catch_up else ()
+    held = {uuid for data in undecided if data.node == node for uuid in data.volumes}
+    awaited = (old for old in state.old_disks.values() if old.node == node and old.awaited)
+    return held.union(*(old.volumes for old in awaited))
+
+
+async def discard_volume(node_ctx: NodeContext, name: str) -> None:
     """Remove an orphaned volume, unless a guest or a restore has the file open."""
+    if name.removeprefix(VOLUME_PREFIX) in _held_volumes(node_ctx):
+        message = (
+            f"{name} belongs to a second copy of a VM, and may have the newest data: see "
+            "'blixard status'"
+        )
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
+    volumes = await in_thread(partial(orphaned_volumes, node_ctx))
+    path = Path(require_discardable(volumes, name).disk_path)
     data = guest_data.volume_copies(node_ctx.disk_paths, path.stem, [path])
     try:
         await node_ctx.gate.admit(data, Cause.DISCARDED)

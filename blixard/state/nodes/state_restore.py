@@ -122,5 +122,6 @@ def _isolated(state: ClusterState) -> ClusterState:
     state = replace(
         state, bmcs=HashTrieMap(), notifications=Notifications(), old_disks=HashTrieMap()
     )
+    state = replace(state, catch_up=None, record_origins=HashTrieMap())
     vms = [replace(vm, standbys=UNSET, recovery=UNSET) for vm in state.vms.values()]
     return vm_table.with_all_vms(state, vms)

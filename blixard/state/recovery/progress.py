@@ -24,8 +24,9 @@ def begin_catch_up(state: ClusterState, position: DataVersion) -> ClusterState:
     origins = {key: RecordOrigin(old.version) for key, old in state.record_origins.items()}
     for key, node, generation in owners:
         # A host that has been away since an earlier recovery still has data from before that one.
-        version = origins[key].version if key in origins and needs_scan(state, node) else position
-        origins[key] = RecordOrigin(version, node, generation)
+        is_away = key in origins and needs_scan(state, node)
+        old = state.record_origins[key] if is_away else RecordOrigin(position)
+        origins[key] = RecordOrigin(old.version, node, generation, requests=old.requests)
     origins[SHARED_RECORDS] = RecordOrigin(position)
     return replace(
         state,
@@ -44,6 +45,13 @@ def with_origin(state: ClusterState, key: str, origin: RecordOrigin) -> ClusterS
     version = max(origin.version, state.record_origins.get(key, origin).version)
     origins = state.record_origins.insert(key, replace(origin, version=version))
     return replace(state, record_origins=origins)
+
+
+def with_adoption(state: ClusterState, key: str, origin: RecordOrigin) -> ClusterState:
+    """Set the origin of an adopted record. Its requests stay, because a newer record can follow."""
+    old = state.record_origins.get(key, origin)
+    origin = replace(origin, requests=old.requests, dropped_requests=old.dropped_requests)
+    return with_origin(state, key, origin)
 
 
 def with_node(state: ClusterState, name: str) -> ClusterState:

@@ -17,7 +17,8 @@ from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.content import volumes_of
 from blixard.state.migration import operations
-from blixard.state.recovery.progress import is_older_record, with_node, with_origin
+from blixard.state.recovery import reapply
+from blixard.state.recovery.progress import is_older_record, with_adoption, with_node, with_origin
 from blixard.state.recovery.volume_records import attach_volumes, substitute_name
 from blixard.state.replication.old_disks import record_old_disk
 from blixard.state.replication.replicas import without_replica
@@ -32,9 +33,11 @@ def adopt_vm(state: ClusterState, body: CatchUp, vm: VmRecord) -> ClusterState:
     if not (body.is_first_hand or needs_scan(state, vm.node)):
         has_replica = vm.uuid in state.replicas_by_node.get(vm.node, ())
         vm = without_impossible_failover(state, vm, has_replica=has_replica)
+    state, vm = reapply.to_vm(state, vm)
     state, vm = attach_volumes(_without_migration(with_node(state, vm.node), vm), body, vm)
     if (namesake := state.vm(vm.name)) and namesake.uuid != vm.uuid:
-        if is_older_record(state, namesake.uuid, body.description.version):
+        is_older = is_older_record(state, namesake.uuid, body.description.version)
+        if is_older and "name" not in state.record_origins[namesake.uuid].requests:
             state = _displace(state, namesake)
         else:
             vm = _renamed(state, vm)
@@ -145,7 +148,7 @@ def _finish_adoption(
     origin = RecordOrigin(
         body.description.version, vm.node, vm.power_generation, body.is_first_hand, body.change
     )
-    return with_origin(state, vm.uuid, origin)
+    return with_adoption(state, vm.uuid, origin)
 
 
 def _without_migration(state: ClusterState, vm: VmRecord) -> ClusterState:

@@ -12,7 +12,8 @@ from blixard.model.replicated.catch_up import CatchUp, RecordOrigin
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
-from blixard.state.recovery.progress import is_older_record, with_node, with_origin
+from blixard.state.recovery import reapply
+from blixard.state.recovery.progress import is_older_record, with_adoption, with_node
 from blixard.state.tables import vms as vm_table
 
 _NAME_PREFIX_MAX = 48
@@ -54,6 +55,7 @@ def adopt_volume(state: ClusterState, body: CatchUp, volume: VolumeRecord) -> Cl
             volume = replace(volume, node=user.node)
         else:
             state = _detach(state, name)
+    state, volume = reapply.to_volume(state, current, volume)
     revision = max(volume.revision, current.revision if current else 0) + 1
     volumes = state.volumes.insert(name, replace(volume, name=name, revision=revision))
     change = origin.change if origin else ""
@@ -62,7 +64,8 @@ def adopt_volume(state: ClusterState, body: CatchUp, volume: VolumeRecord) -> Cl
     elif vm is None:
         change = body.change or change
     origin = RecordOrigin(version, volume.node, is_confirmed=body.is_first_hand, change=change)
-    return with_origin(with_node(replace(state, volumes=volumes), volume.node), volume.uuid, origin)
+    state = with_node(replace(state, volumes=volumes), volume.node)
+    return with_adoption(state, volume.uuid, origin)
 
 
 def attach_volumes(

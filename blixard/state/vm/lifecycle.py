@@ -48,6 +48,7 @@ from blixard.state.vm import (
     tenant_transfer,
 )
 from blixard.state.vm.machine_layout import has_own_machine_type
+from blixard.state.vm.noted_requests import DELETION, differences, with_requests
 from blixard.state.vm.snapshots import volume_change_blocker, with_later_volumes
 from blixard.state.vm.volumes import attach_volumes
 
@@ -174,7 +175,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
         fields.append(BY_NAME["user_data"])
-    changed = _with_updated_revisions(vm, changed, fields)
+    changed = with_updated_revisions(vm, changed, fields)
     if body.platform is not UNSET:
         changed = _with_platform(state, vm, changed, body.platform)
     _check_activities(state, vm, changed, body)
@@ -209,6 +210,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         changed = _with_new_name(state, changed, body.new_name)
     if command.level >= LIVE_CHANGES_LEVEL:
         changed = live_changes.track(vm, changed, fields)
+    state = with_requests(state, vm.uuid, differences(vm, changed))
     return vm_table.put(state, changed), vm.uuid
 
 
@@ -269,7 +271,7 @@ def _is_immutable(field: Field, vm: VmRecord, command: c.Command, body: c.Change
     return change_of(field, vm.spec, body.spec) is Change.NEVER
 
 
-def _with_updated_revisions(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
+def with_updated_revisions(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
     """Return `new` with its revisions updated for the spec `fields` that changed."""
     if not any(redefines(field, old.spec, new.spec) for field in fields):
         return new
@@ -313,7 +315,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> RuleRes
         stop_timeout_seconds=body.stop_timeout_seconds,
         revision=vm.revision + 1,
     )
-    return vm_table.put(state, changed), vm.uuid
+    return vm_table.put(with_requests(state, vm.uuid, [DELETION]), changed), vm.uuid
 
 
 def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleResult:

@@ -23,6 +23,7 @@ from blixard.state.pools.disks import access_blocker, after_new_request
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import deletion_protection, permits
 from blixard.state.vm.detached_volumes import without_reattached
+from blixard.state.vm.noted_requests import DELETION, volume_differences, with_requests
 
 RuleResult = tuple[ClusterState, str]
 
@@ -51,19 +52,27 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
             "shrink",
             field="size_mib",
         )
+    state = _with_change(state, volume, body, command.level)
+    changed = volume_differences(volume, state.volumes[volume.name])
+    return with_requests(state, volume.uuid, changed), volume.name
+
+
+def _with_change(
+    state: ClusterState, volume: VolumeRecord, body: c.ChangeVolume, level: int
+) -> ClusterState:
     if body.deletion_protection is not UNSET:
         volume = replace(volume, deletion_protection=body.deletion_protection or UNSET)
         if body.pool is UNSET and body.size_mib == volume.size_mib:
-            return _put(state, replace(volume, revision=volume.revision + 1)), volume.name
+            return _put(state, replace(volume, revision=volume.revision + 1))
     if body.pool is not UNSET:
-        location = after_new_request(volume.file_location, command.level)
+        location = after_new_request(volume.file_location, level)
         volume = replace(volume, pool=body.pool or UNSET, file_location=location)
         if body.size_mib == volume.size_mib:
             # Increase the VM's revision so that its node reconciles the VM and moves the volume.
             if (vm := state.vm_by_volume(volume.name)) is not None:
                 state = vm_table.put(state, replace(vm, revision=vm.revision + 1))
-            return _put(state, _with_size(volume, body.size_mib)), volume.name
-    return _grow(state, volume, body.size_mib), volume.name
+            return _put(state, _with_size(volume, body.size_mib))
+    return _grow(state, volume, body.size_mib)
 
 
 def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> RuleResult:
@@ -81,7 +90,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Rul
             field="name",
         )
     deleted = replace(volume, deleting=True, revision=volume.revision + 1)
-    return _put(state, deleted), volume.name
+    return _put(with_requests(state, volume.uuid, [DELETION]), deleted), volume.name
 
 
 def check_proposer(

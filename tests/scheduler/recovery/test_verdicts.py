@@ -26,12 +26,14 @@ from blixard.model.replicated.descriptions import (
 )
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import NodeRecord, Restoring, VmRecord, VmReport
+from blixard.model.restore_pause import RecoveryPlan
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, NicSpec, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_recovery import OldDiskOrigin, OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.recovery.catch_up import plan_catch_up
 from blixard.scheduler.recovery.findings import list_findings
+from blixard.scheduler.recovery.plan import recovery_plan
 from blixard.state import codec
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
@@ -44,7 +46,11 @@ from blixard.state.recovery.progress import begin_catch_up
 from blixard.state.tables import vms as vm_table
 
 NODES, SAVED, NOW = ("n1", "n2", "n3"), DataVersion(1, 10), DataVersion(2, 1000)
-SPEC = VmSpec(name="db", disks=(DiskSpec(volume="data"),), nics=(NicSpec(mac="52:54:00:00:00:01"),))
+SPEC = VmSpec(
+    name="db",
+    disks=(DiskSpec(volume="data", size_mib=1),),
+    nics=(NicSpec(mac="52:54:00:00:00:01"),),
+)
 DB = VmRecord(
     "db", "db-uuid", SPEC, "n1", "", "", ImageFormat.RAW, 1, report=VmReport(VmState.STOPPED)
 )
@@ -86,6 +92,14 @@ class Recovery:
         state, outcome = apply(self.state, command)
         self.state = codec.decode(codec.encode(state))
         return outcome.code
+
+    def update(self, new_name: str = "", **settings: object) -> None:
+        spec, revision = replace(self.db.spec, **settings), self.db.revision
+        body = c.ChangeVm(uuid=DB.uuid, expect_revision=revision, spec=spec, new_name=new_name)
+        assert self.commit("n1", body) is None
+
+    def dropped(self, uuid: str = DB.uuid) -> tuple[str, ...]:
+        return self.state.record_origins[uuid].dropped_requests
 
     def plan(self, node: str, data: FoundData, **guests: Power) -> CatchUp | UndecidedData | None:
         findings = list_findings(node, "cluster", [data], {f"{n}-uuid": guests[n] for n in guests})
@@ -178,7 +192,9 @@ def test_names_that_were_reused_since_the_restore_stay() -> None:
     recovery.state = replace(recovery.state, record_origins=HashTrieMap())
     recovery.scan("n2", disks("n2", 20, replace(DATA, uuid="other"), uuid="new-uuid"))
     assert recovery.db.spec == SPEC and recovery.state.volumes["data"].uuid == DATA.uuid
-    assert recovery.state.vm("db-new-uuid").spec.disks == (DiskSpec(volume="data-other"),)
+    assert recovery.state.vm("db-new-uuid").spec.disks == (
+        DiskSpec(volume="data-other", size_mib=1),
+    )
 
 
 def test_vm_that_was_started_since_the_restore_stays_in_use() -> None:
@@ -250,3 +266,64 @@ def test_found_replica_is_listed_unless_it_has_a_former_root_disk(is_rebuilt: bo
     recovery.scan("n1", disks("n1", 20, spec=spec, epoch=1, root_epoch=int(is_rebuilt)))
     recovery.commit("n3", FinishScan(replicas={DB.uuid: StandbyRecord("n3", "checkpoint")}))
     assert len(recovery.db.kept_standbys) == (0 if is_rebuilt else 2)
+
+
+def test_updates_outlast_several_adoptions_unless_they_may_be_invalid() -> None:
+    recovery = Recovery()
+    recovery.update("renamed", vcpus=8, labels={"a": "ours"})
+    recovery.scan("n2", replica_of(disks("n1", 20)))
+    assert recovery.db.spec.vcpus == 8
+    newest = replace(SPEC, max_vcpus=4, labels={"a": "theirs", "b": "theirs"})
+    recovery.scan("n1", disks("n1", 30, spec=newest))
+    assert recovery.db.spec == replace(newest, name="renamed", labels={"a": "ours", "b": "theirs"})
+    assert recovery.dropped() == ("vcpus",)
+    recovery.update(vcpus=4)
+    assert not recovery.dropped()
+
+
+def test_update_does_not_reach_the_vm_of_another_tenant() -> None:
+    recovery = Recovery()
+    recovery.update(description="ours")
+    recovery.scan("n1", disks("n1", 20, tenant="other"))
+    assert (recovery.db.spec, recovery.dropped()) == (SPEC, ("description",))
+
+
+def test_vm_keeps_a_name_that_it_was_given_since_the_restore() -> None:
+    recovery = Recovery()
+    recovery.update("web")
+    recovery.scan("n2", disks("n2", 20, uuid="new", name="web", spec=VmSpec(name="web")))
+    assert {*recovery.state.vm_names} == {"web", "web-new"}
+
+
+@pytest.mark.parametrize(
+    "found",
+    [
+        disks("n2", 20),
+        disks("n1", 20, tenant="other"),
+        disks("n1", 20, name="web", spec=replace(SPEC, name="web")),
+        disks("n1", 20, restoring=Restoring("id", "nas", "b")),
+    ],
+    ids=["moved", "transferred", "renamed", "restoring"],
+)
+def test_deletion_that_relied_on_the_outdated_record_is_dropped(found: FoundData) -> None:
+    recovery = Recovery()
+    assert recovery.commit("n1", c.DeleteVm(DB.uuid, True, 0)) is None
+    recovery.scan(found.description.node, found)
+    assert not recovery.db.deleting and recovery.dropped() == ("deletion",)
+
+
+def test_volume_keeps_its_protection_and_lists_its_dropped_growth() -> None:
+    recovery = Recovery()
+    body = c.ChangeVolume(name="data", expect_revision=1, size_mib=2, deletion_protection=True)
+    assert recovery.commit("n1", body) is None
+    recovery.scan("n1", disks("n1", 20))
+    assert recovery.state.volumes["data"].deletion_protection
+    assert recovery.dropped(DATA.uuid) == ("size_mib",)
+
+
+def test_plan_lists_a_split_brain_but_a_rehearsal_inherits_no_plan() -> None:
+    old_disk = OldDiskRecord("old", DB.uuid, "db", "n2", 0, paths=("/disk",), split_brain_at_ms=1)
+    recovery = Recovery(old_disks={"old": old_disk})
+    recovery.scan("n1", disks("n1", 20))
+    assert "old disk old may have writes" in recovery_plan(recovery.state, 0).undecided[0]
+    assert recovery_plan(restored(recovery.state, rehearsal=True), 0) == RecoveryPlan()
