@@ -21,6 +21,7 @@ _MFD_CLOEXEC = 1
 # glibc wraps these calls only since version 2.36. The numbers differ only on Alpha and MIPS.
 _SYS_PIDFD_SEND_SIGNAL = 424
 _SYS_PIDFD_OPEN = 434
+_SYS_PIDFD_GETFD = 438
 
 
 def memfd_create(name: str) -> int:
@@ -35,6 +36,11 @@ def pidfd_open(pid: int) -> int:
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     return _syscall(_SYS_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_getfd(pidfd: int, target_fd: int) -> int:
+    """Duplicate a descriptor of another process. This needs the permission to trace the process."""
+    return _syscall(_SYS_PIDFD_GETFD, pidfd, target_fd, 0)
 
 
 def pidfd_send_signal(pidfd: int, signal_number: int) -> None:

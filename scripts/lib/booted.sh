@@ -6,7 +6,7 @@
 
 # shellcheck disable=SC2034 # used by the scripts that source this file
 readonly NSPAWN=(systemd-nspawn --quiet --boot --register=no --keep-unit --bind=/dev/net/tun --capability=all
-    --resolv-conf=off --console=pipe)
+    --resolv-conf=off --console=pipe --system-call-filter=pidfd_getfd)
 
 # hierarchies: prints the mount point of each cgroup hierarchy. cgroup v2 has only one.
 hierarchies() {

@@ -22,6 +22,7 @@ from blixard.dataplane.channel.ports import (
     LinkBrokenError,
     SendStats,
 )
+from blixard.dataplane.send_queue import limit_unsent
 from blixard.model.transfer import Carrier
 
 _LENGTHS = struct.Struct(">II")
@@ -29,6 +30,8 @@ _END_FRAME = _LENGTHS.pack(2**32 - 1, 0)
 _CLOSE_TIMEOUT_SECONDS = 5
 """How long `close` waits for a peer that does not read."""
 _LOW_WATERMARK_BYTES_MAX = 256 * 1024
+_UNSENT_BYTES_MIN = 128 * 1024
+"""The kernel wakes a writer below half of the limit, and TCP_CORK can hold back almost 64 KiB."""
 _RECORD_BYTES = 17 * 1024
 """An upper bound for the length of a TLS record (RFC 8446, section 5.2)."""
 _TCP_INFO = struct.Struct("=120xQ20xI16xQQ")
@@ -51,6 +54,7 @@ class SocketLink:
         self._read: Callable[[memoryview], int] = sock.recv_into
         self._is_tcp = sock.family != socket.AF_UNIX
         self._low_watermark = 1
+        self._limits_unsent = False
         self._sent = SendStats(0, 0.0)
         self._io_lock = threading.Lock()  # an OpenSSL connection is not thread-safe
         self._send_lock = threading.Lock()
@@ -79,6 +83,9 @@ class SocketLink:
                 self._send_all(body)
             if corked:
                 self._cork(False)
+            if corked and self._limits_unsent:
+                with suppress(OSError):  # a closed socket is reported by the next write
+                    limit_unsent([self._socket], bytes_min=_UNSENT_BYTES_MIN)
             sent = self._sent
             self._sent = SendStats(
                 sent.bytes + len(body), sent.seconds + time.monotonic() - started_at
@@ -143,6 +150,10 @@ class SocketLink:
         """
         if self._is_tcp:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+
+    def keep_send_queue_short(self) -> None:
+        """Limit the unsent data, and adapt the limit to the rate after each large frame."""
+        self._limits_unsent = True
 
     def _cork(self, on: bool) -> None:
         """Set or clear TCP_CORK, which lets several TLS records share a packet (tcp(7))."""

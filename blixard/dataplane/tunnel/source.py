@@ -94,5 +94,7 @@ class TunnelSource:
                 self._tunnel.end(f"cannot open a connection for the {stream} stream: {error}")
             else:
                 channel.disable_send_timeout()
+                if stream == "memory":
+                    channel.keep_send_queue_short()
                 with self._tunnel.track(channel):
                     forward(local, channel, self._counter)

@@ -13,6 +13,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 
+from blixard import syscalls
+from blixard.dataplane import send_queue
 from blixard.dataplane.channel.handshake import set_tcp_options
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, Link, LinkBrokenError
@@ -200,3 +202,14 @@ def test_frame_split_across_partial_tls_records_arrives() -> None:
         finally:
             for link in links:
                 link.close()
+
+
+def test_short_send_queue_leaves_room_for_a_corked_packet(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(send_queue, "QUEUE_MICROSECONDS", 0)  # as on a very slow link
+    sender, receiver = tcp_pair()
+    with sender, receiver:
+        link = SocketLink(sender, "b", Carrier.LANE)
+        link.keep_send_queue_short()
+        link.send(b"", bytes(20_000))
+        limit = sender.getsockopt(socket.IPPROTO_TCP, syscalls.TCP_NOTSENT_LOWAT)
+        assert limit > 2 * sender.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)

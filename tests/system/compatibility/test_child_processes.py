@@ -183,5 +183,6 @@ def test_this_file_covers_every_child_program() -> None:
     assert programs - {"cli", "config/reference", "daemon/ha/guard_main"} == {
         *("backups/browser", "backups/store_io", "dataplane/tunnel", "tunnels"),
         *("hypervisor/ceph/read_process", "hypervisor/host/lock_process"),
+        "hypervisor/host/send_queue_process",  # The daemon only logs a failure of this program.
         *("images/mover", "images/unpacker"),
     }

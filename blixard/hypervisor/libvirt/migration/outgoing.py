@@ -30,6 +30,7 @@ from blixard.hypervisor.libvirt.migration import (
     confirmation,
     console_history,
     offline_files,
+    send_queues,
     snapshots,
     vhost,
 )
@@ -193,6 +194,9 @@ class OutgoingMigrations:
             current_limits(),
             progress.on_guest,
             workload=workload,
+            shorten_queues=(
+                partial(send_queues.shorten, name, uuid, native) if native else _do_nothing
+            ),
             on_switchover=partial(console_history.send, Path(log), sockets),
             wait_until_left=kill_when_confirmed if may_kill else _cannot_tell,
             on_left=on_left,
@@ -301,7 +305,7 @@ def _inspect_guest(connect: Any, /, *, uuid: str, owner: str) -> tuple[str, str,
 
 
 async def _do_nothing() -> None:
-    """Do nothing after the files are sent, because the live migration follows."""
+    """Stand in for a step that this migration does not need."""
 
 
 async def _cannot_tell() -> bool:

@@ -25,7 +25,7 @@ from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS, tr
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.handle import ConnectionHandle
 from blixard.hypervisor.libvirt.connection.timeouts import await_call
-from blixard.hypervisor.libvirt.migration import live
+from blixard.hypervisor.libvirt.migration import live, send_queues
 from blixard.hypervisor.libvirt.migration.progress import (
     DowntimePolicy,
     JobStats,
@@ -83,6 +83,7 @@ class LiveSender:
     :param migrate: the blocking migration call, which is given a virConnect and the limits, and
         returns when the guest has left.
     :param on_progress: receives progress reports.
+    :param shorten_queues: runs once, near the end of a slow migration.
     :param on_switchover: runs concurrently with the switchover, once the guest is paused.
     :param wait_until_left: runs during the switchover. Returns True as soon as the guest has left
         for good, which is before `migrate` returns. Returns False if it cannot tell.
@@ -101,6 +102,7 @@ class LiveSender:
         on_progress: Callable[[MigrationProgress], None],
         *,
         workload: Workload,
+        shorten_queues: Callable[[], Coroutine[Any, Any, None]],
         on_switchover: Callable[[], Coroutine[Any, Any, None]],
         wait_until_left: Callable[[], Awaitable[bool]],
         on_left: Callable[[], None],
@@ -108,6 +110,8 @@ class LiveSender:
         timeout_seconds: float,
     ) -> None:
         self._uri = uri
+        self._shorten_queues = shorten_queues
+        self._queues_task: asyncio.Task[None] | None = None
         self._on_switchover = on_switchover
         self._unresponsive_reason = unresponsive_reason
         self._switchover_task: asyncio.Task[None] | None = None
@@ -164,7 +168,7 @@ class LiveSender:
             return migrated
         finally:
             self._has_returned = True
-            for task in (self._switchover_task, self._left_task):
+            for task in (self._queues_task, self._switchover_task, self._left_task):
                 if task is not None:
                     task.cancel()
             if self._handle is not None:
@@ -218,6 +222,11 @@ class LiveSender:
             in_switchover=status.in_switchover,
         )
         self._on_progress(self._progress)
+        if self._queues_task is None and send_queues.should_shorten(stats, self._last_stats):
+            name = f"send queues of domain {self._uuid}"
+            self._queues_task = spawn(
+                self._shorten_queues(), name=name, on_failure=_log_unexpected_error
+            )
         self._last_stats = stats
         if not status.in_switchover:
             self._downtime_policy = self._downtime_policy.after_poll(stats)
@@ -334,7 +343,7 @@ def _discard_result(migration: asyncio.Future[None]) -> None:
 
 
 def _log_unexpected_error(error: BaseException) -> None:
-    _log.error("unexpected error in the switchover task of a live migration", exc_info=error)
+    _log.error("unexpected error in a task of a live migration", exc_info=error)
 
 
 def _open_connection(uri: str, uuid: str, on_paused: Callable[[], object]) -> ConnectionHandle:
