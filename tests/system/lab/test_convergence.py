@@ -112,3 +112,4 @@ def test_guest_that_cannot_converge_keeps_running_on_the_source(tmp_path: Path) 
             printed = logs.read()
             wait_until(lambda: logs.read() != printed, "the guest keeps running")
             assert "".join(logs.read()).count(slow_link.BOOTED) == 1
+            assert "shortened QEMU's send queues" in env.first.run("journalctl", "-u", "blixardd")
