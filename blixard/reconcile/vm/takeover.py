@@ -30,6 +30,7 @@ from blixard.model.vm import Firmware, VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.pool_files import disk_exists
+from blixard.state.catch_up_status import needs_scan
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import disks_of, is_shared, root_disk
 from blixard.state.vm.firmware_state import (
@@ -63,8 +64,11 @@ class FailoverFiles:
 
     async def save_all(self, pool: str) -> list[str]:
         """Update the copies of this node's VMs in a pool, and return the errors."""
+        state, node = self._ports.state(), self._ports.node
+        if pool not in state.pools or needs_scan(state, node) or needs_scan(state, node, pool):
+            return []  # A restored record may predate the VM's move to another node or pool.
         self._earlier, self._saved, errors = self._saved, {}, []
-        for vm in self._ports.state().vms_on(self._ports.node):
+        for vm in state.vms_on(node):
             is_idle = vm.moving is UNSET and not (vm.deleting or vm.recovering)
             if vm.location.pool == pool and is_idle and vm.report.state is not VmState.CREATING:
                 try:

@@ -13,9 +13,10 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.reconcile.migration import forgotten
+from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.vm import crashes
 from tests.support.clusters.operated import OperatedCluster, read_text
-from tests.support.clusters.state_restore import RaftRestore
+from tests.support.clusters.state_restore import RaftRestore, restore_log
 
 
 async def saved_with_vm(cluster: OperatedCluster, node: str = "node1") -> RaftRestore:
@@ -153,3 +154,21 @@ async def test_crashed_guest_restarts_only_when_no_host_can_have_a_newer_copy(
     assert cluster.vm("db").report.state == "failed"
     await restore.bring_back("node2")
     await cluster.until(lambda: cluster.vm("db").report.state == "running")
+
+
+async def test_outdated_record_saves_no_files_in_its_former_pool(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_shared_pool()
+    await cluster.run("vm create db --image tiny --disk 2MiB --pool shared")
+    await cluster.run("vm snapshot create db first")
+    await (restore := RaftRestore(cluster)).save()
+    directory = cluster.files("db")[0].parent
+    await cluster.run("vm update db --pool default")
+    await cluster.until(lambda: not directory.exists())
+    stall(monkeypatch, "recovery.catch_up_loop.CatchUpLoop._run")
+    await (host := cluster["node1"]).stop()
+    await asyncio.to_thread(restore_log, host, restore.backup)
+    await host.start()
+    assert not await FailoverFiles(host.daemon.runtime.vm_loops.ports).save_all("shared")
+    assert not directory.exists()
