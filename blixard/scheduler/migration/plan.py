@@ -42,6 +42,7 @@ from blixard.state.nodes.health import outdated_qemu_version
 from blixard.state.placement.affinity import pending_batch_vms
 from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.lost_disks import lost_disks
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -263,6 +264,10 @@ def migration_objections(
             f"VM {vm.name} has a damaged disk, and the migration would drop its intact replica on "
             f"node {target}: run blixard vm recover {vm.name}",
             field,
+        )
+    elif lost_disks(vm):  # The migration's retries would hold up the remedy.
+        yield Objection(
+            f"VM {vm.name} has lost a disk: 'blixard status' shows the remedy", "vm_name"
         )
     general = [
         objection._replace(field=field)

@@ -54,6 +54,16 @@ async def test_a_resize_does_not_recreate_a_lost_disk(cluster: OperatedCluster) 
     assert not disk.exists()
 
 
+async def test_a_vm_with_a_lost_disk_begins_no_migration(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_vm("web")
+    await cluster.run("vm stop web --force")
+    cluster.files("web")[0].unlink()
+    await cluster.run("vm start web", code=None)
+    assert "has lost a disk" in await cluster.run("vm migrate web --to node2", code=None)
+    assert not cluster.state.operations
+
+
 async def test_a_drain_cancels_a_drill_whose_guest_is_running(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
