@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from msgspec import UNSET, UnsetType
+from msgspec.structs import asdict
 
 from blixard.model.base import Value
 from blixard.model.drill import DrillSchedule
@@ -34,6 +35,11 @@ class Retention(Value, frozen=True):
     daily: int = 0
     weekly: int = 0
     monthly: int = 0
+
+    @property
+    def summary(self) -> str:
+        """The rules as text, such as ``last 2, daily 7``; '' if every backup is kept."""
+        return ", ".join(f"{rule} {count}" for rule, count in asdict(self).items() if count)
 
 
 class BackupScheduleSpec(Value, frozen=True):

@@ -19,6 +19,8 @@ RECOVERY_LEVEL = 12
 """Feature level that adds failover and the records of old disks."""
 FAILOVER_CLEANUP_LEVEL = 19
 """Feature level from which a failover records detached volumes, and can finish a deletion."""
+SHARED_SPLIT_BRAIN_LEVEL = 22
+"""Feature level from which a split brain stays listed although it has left no files."""
 OLD_DISK_RETURN_LEVEL = 21
 """Feature level from which a VM can return to an old disk."""
 REBUILD_LEVEL = 22
@@ -129,6 +131,8 @@ class OldDiskRecord(Value, frozen=True):
 
     `data_lost` is True if the deletion may remove the VM's best copy; otherwise UNSET. That field
     and `origin` are always UNSET before OLD_DISK_RETURN_LEVEL.
+
+    `has_no_files` is True if the record stays only to report a split brain on shared disks.
     """
 
     id: str
@@ -145,6 +149,7 @@ class OldDiskRecord(Value, frozen=True):
     handed_over: bool | UnsetType = UNSET
     origin: OldDiskOrigin | UnsetType = UNSET
     data_lost: bool | UnsetType = UNSET
+    has_no_files: bool | UnsetType = UNSET
 
     @property
     def data_at_ms(self) -> int:
@@ -169,7 +174,7 @@ class OldDiskRecord(Value, frozen=True):
     @property
     def awaited(self) -> bool:
         """Whether the node has yet to set the disks aside."""
-        return not self.paths
+        return not (self.paths or self.has_no_files)
 
 
 class OldDisk(Value, frozen=True):

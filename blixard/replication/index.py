@@ -165,6 +165,11 @@ def read(directory: Path) -> ReplicaIndex:
         raise ReplicaDamagedError(directory / _INDEX_FILE, f"cannot be read: {error}") from error
 
 
+def exists(directory: Path) -> bool:
+    """Return whether a replica has an index."""
+    return (directory / _INDEX_FILE).exists()
+
+
 def verify(directory: Path) -> None:
     """Compare the index with its checksum, if any. Blixard 0.10.0 wrote no checksum.
 

@@ -246,7 +246,9 @@ class ReplicaStore:
         """Check the files and the structure of a replica, but not the data in its disks."""
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
-                if await self.is_lent(uuid):
+                # Without an index, loading would delete all files and bypass the deletion gate.
+                has_index = await in_thread(partial(index_file.exists, replica.directory))
+                if not has_index or await self.is_lent(uuid):
                     return
                 await self.load(replica)
                 if replica.index.whole is not None and replica.index.sealed is None:

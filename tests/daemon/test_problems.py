@@ -92,7 +92,9 @@ def test_the_remedies_resolve_the_loss_of_a_host(cluster: WebCluster) -> None:
     client.wait_vm("doomed", [WaitCondition.RUNNING])
 
     cluster.start("n3")
-    wait_until(lambda: all(disk.paths for disk in client.old_disks()), "n3 sets its disks aside")
+    wait_until(
+        lambda: all(disk.state == "kept" for disk in client.old_disks()), "n3 sets its disks aside"
+    )
     assert client.vm("doomed").status.state == "running"
     for disk in client.old_disks():
         kind = "split_brain" if disk.split_brain_at_ms else "old_disk"

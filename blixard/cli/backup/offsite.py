@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Annotated, Any
 
 import typer
-from msgspec.structs import asdict
 
 from blixard.cli.backup.schedule import format_interval
 from blixard.cli.base.options import command
@@ -207,14 +206,13 @@ def _table(copies: Sequence[OffsiteCopy]) -> str:
 
 def _details(copy: OffsiteCopy) -> str:
     spec, run = copy.spec, copy.run
-    keeps = ", ".join(f"{rule} {count}" for rule, count in asdict(spec.keep).items() if count)
     success = f"{format_time(run.succeeded_ms)}: {_summary(run.result)}"
     return pairs(
         (
             ("store", spec.store + (" and the cluster state" if spec.cluster_state else "")),
             ("node", spec.node or "any"),
             ("when", format_interval(spec.every_seconds)),
-            ("keeps", keeps or "all"),
+            ("keeps", spec.keep.summary or "all"),
             ("lock", f"{spec.lock_days}d beyond each run" if spec.lock_days else "none"),
             ("rate", f"{spec.rate_mib} MiB/s" if spec.rate_mib else "unlimited"),
             ("state", _state(copy)),

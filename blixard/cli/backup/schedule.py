@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 from msgspec import UNSET
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from blixard.cli.backup.drill import split_command
 from blixard.cli.base.options import command
@@ -284,14 +284,13 @@ def _table(schedules: Sequence[BackupSchedule]) -> str:
 
 def _details(schedule: BackupSchedule) -> str:
     spec = schedule.spec
-    keeps = ", ".join(f"{rule} {count}" for rule, count in asdict(spec.keep).items() if count)
     return pairs(
         (
             ("VMs", f"{_format_selection(spec)} ({_summarize_states(schedule.vms)})"),
             ("tenant", schedule.tenant),
             ("store", spec.store),
             ("when", _format_timing(spec)),
-            ("keeps", keeps or "all"),
+            ("keeps", spec.keep.summary or "all"),
             ("drills", _format_drills(spec.drill) if spec.drill else ""),
             ("next", views.format_time(schedule.next_at_ms) or "paused"),
             ("set by", schedule.author),

@@ -41,6 +41,8 @@ async def make_plan(
         raise invalid("file", f"cannot read {file}: {error.strerror}") from error
     except ValueError as error:
         raise invalid("file", f"{file} cannot be restored: {error}") from error
+    if config is None and not await in_thread(DEFAULT_PATH.exists):
+        raise invalid("settings", f"{DEFAULT_PATH} does not exist: name a file with --settings")
     settings = (await in_thread(partial(load, config or DEFAULT_PATH, {}, {}))).settings
     found = await _search(settings, state)
     warnings = [*found.store_warnings, *found.unreadable]

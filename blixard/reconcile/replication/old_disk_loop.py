@@ -82,7 +82,7 @@ class OldDiskLoop:
         """Return the old disk's record if this node must set it aside, find it or remove it."""
         state = self._ports.state()
         old_disk = state.old_disks.get(key)
-        if old_disk is None or old_disk.node != self._ports.node:
+        if old_disk is None or old_disk.node != self._ports.node or old_disk.has_no_files:
             return None
         member = state.members.get(old_disk.node)
         predates_join = member is not None and old_disk.at_ms < member.joined_at_ms

@@ -1,6 +1,6 @@
 """Adapts the interfaces and security groups of a VM from a backup or an archive. Pure.
 
-Each public function returns the adapted spec and warnings.
+Each adapting function returns the adapted spec and warnings.
 """
 
 from __future__ import annotations
@@ -64,6 +64,19 @@ def fall_back_to_current_nics(
         spec = replace(spec, nics=current.nics, network_limit_mbit_per_second=limit)
         return spec, (f"the VM keeps its current interfaces, because {_cause(error)}",)
     return spec, ()
+
+
+def check_macs_are_free(state: ClusterState, spec: VmSpec) -> None:
+    """Refuse a MAC address of another VM. Unlike a creation, a restore cannot omit the address."""
+    for position, nic in enumerate(spec.nics):
+        if user := state.vm_by_mac(nic.mac):
+            subject = f"VM {user.name}" if user.name else "another VM"
+            raise BlixardError(
+                Code.ALREADY_EXISTS,
+                f"{nic.mac} is in use by {subject}: give that VM another MAC address, or restore "
+                "the backup as a copy under another name",
+                field=f"spec.nics[{position}].mac",
+            )
 
 
 def release_unavailable_addresses(

@@ -9,6 +9,7 @@ from blixard.state.catch_up_status import awaited_nodes, needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import NOT_EXAMINED, problem_on
+from blixard.state.replication.split_brains import TWO_WRITERS
 from blixard.state.vm.lost_disks import lost_disks
 
 
@@ -39,7 +40,9 @@ def _undecided(state: ClusterState) -> Iterator[str]:
             yield f"{data.node}: {data.reason}"
     for old in state.old_disks.values():
         is_diverged = old.split_brain_at_ms or (old.origin and old.origin.is_diverged)
-        if is_diverged and not old.deleting:
+        if old.has_no_files:
+            yield f"{old.node}: {TWO_WRITERS} of VM {old.name}: see 'blixard status'"
+        elif is_diverged and not old.deleting:
             yield f"{old.node}: old disk {old.id} may have writes that VM {old.name} lacks"
     missing = "lost, or deleted after the state backup"
     for vm in state.vms.values():
@@ -71,5 +74,8 @@ def _deletions(state: ClusterState, now_ms: int) -> Iterator[str]:
         if old.deleting:
             yield f"old disk {old.id} of VM {old.name} on {old.node}, as requested"
     for name, schedule in state.schedules.items():
-        if not schedule.spec.paused:
-            yield f"the backups that the retention of schedule {name} no longer keeps"
+        if (rules := schedule.spec.keep.summary) and not schedule.spec.paused:
+            yield (
+                f"any backups beyond the retention of schedule {name} ({rules}), which "
+                f"'blixard vm backup schedule prune {name} --dry-run' lists"
+            )

@@ -71,8 +71,8 @@ async def list_recovery_points(
         warnings.append("some backups are not listed, because policies deny access")
     if len(backups) < len(visible):
         warnings.append(
-            "the backups of another VM or cluster are not listed: see 'blixard vm backup list "
-            f"{request.name}'"
+            f"some backups named {request.name} belong to another VM or cluster, and are ignored: "
+            f"see 'blixard vm backup list {request.name}'"
         )
     if advice := await _find_survivor(node_ctx, vm) if vm and lost_disks(vm) else "":
         warnings.append(f"the list may lack the newest copy: {advice}")

@@ -305,6 +305,7 @@ class RestorePlan:
             spec, nic_warnings = networks.release_unavailable_addresses(state, spec, node)
         elif old is not None:
             spec, nic_warnings = networks.fall_back_to_current_nics(state, spec, old)
+        networks.check_macs_are_free(state, spec)
         return spec, warnings + nic_warnings
 
     def _desired_vm(self, spec: VmSpec, image: ImageRecord) -> DesiredVm:

@@ -82,6 +82,8 @@ def check_local_node(node_ctx: NodeContext, node: str) -> None:
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {node} (nodes: {names})", field="node"
         )
+    if node not in node_ctx.state.members:
+        raise BlixardError(Code.UNAVAILABLE, f"node {node} has not joined the cluster again")
     raise BlixardError(
         Code.UNAVAILABLE,
         f"the request for {node} reached {node_ctx.node}: try again",

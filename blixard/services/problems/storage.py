@@ -20,6 +20,7 @@ from blixard.state.pools import disks, fencing
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
+from blixard.state.replication.split_brains import TWO_WRITERS
 
 FREE_SPACE_MIN = 0.1
 
@@ -150,6 +151,7 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
             summary = f"split brain: VM {disk.name} kept running on {disk.node} after its failover"
             detail = f"old disk {disk.id} has writes that the VM lacks"
+            detail = TWO_WRITERS if disk.has_no_files else detail
         elif disk.origin and disk.origin.is_diverged:
             kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
             summary = f"two copies of VM {disk.name} have diverged in a recovery"
@@ -180,6 +182,11 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     """Advise no deletion while the VM may need the disk. The VM's own problem names a return."""
     if disk.awaited:
         return f"wait until node {disk.node} has ended the guest and listed the old disk's files"
+    if disk.has_no_files:
+        return (
+            "check the guest's file systems, and restore a backup if they are damaged. Then clear "
+            f"this report with 'blixard vm old-disk delete {disk.id}'"
+        )
     vm = state.vms.get(disk.vm)
     if is_needed(state, disk) or (vm and disks_at_risk_reason(state, vm)):
         return "keep the old disk until the VM's current disks are known to be intact"

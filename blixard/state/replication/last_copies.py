@@ -89,6 +89,8 @@ def is_fallback(state: ClusterState, old_disk: OldDiskRecord, *, without_node: s
 
 def is_needed(state: ClusterState, old_disk: OldDiskRecord) -> bool:
     """Return whether an old disk may have the best intact data of its VM."""
+    if old_disk.has_no_files:
+        return False
     # A restored state may not show yet which disks are lost.
     if node_activities.blocker(state, old_disk.node, NodeAction.CLEAN_UP):
         return True

@@ -18,6 +18,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import (
     OLD_DISK_RETURN_LEVEL,
+    SHARED_SPLIT_BRAIN_LEVEL,
     DeleteOldDisk,
     OldDiskOrigin,
     OldDiskRecord,
@@ -185,14 +186,23 @@ def report(state: ClusterState, command: c.Command, body: ReportOldDisk) -> Rule
     """Record the files that the node keeps. If no files remain, remove the record."""
     old_disk = _require_old_disk(state, body.id)
     if not body.paths:
+        if _is_split_brain_on_shared_disks(state, old_disk):
+            return _put(state, replace(old_disk, has_no_files=True)), old_disk.id
         return _without_record(state, old_disk), old_disk.id
     return _put(state, replace(old_disk, paths=body.paths, size_bytes=body.size_bytes)), old_disk.id
+
+
+def _is_split_brain_on_shared_disks(state: ClusterState, old_disk: OldDiskRecord) -> bool:
+    if state.level < SHARED_SPLIT_BRAIN_LEVEL or old_disk.deleting or old_disk.paths:
+        return False
+    is_all_shared = old_disk.origin and not old_disk.origin.pools
+    return bool(old_disk.split_brain_at_ms and is_all_shared) and old_disk.vm in state.vms
 
 
 def delete(state: ClusterState, command: c.Command, body: DeleteOldDisk) -> RuleResult:
     """Mark an old disk for deletion. If its node has left the cluster, only remove the record."""
     old_disk = _require_old_disk(state, body.id)
-    if old_disk.node not in state.nodes:
+    if old_disk.node not in state.nodes or old_disk.has_no_files:
         return _without_record(state, old_disk), old_disk.id
     vm = state.vms.get(old_disk.vm)
     if vm is not None and old_disk.id in vm_activities.reserved([vm], Resource.OLD_DISK):

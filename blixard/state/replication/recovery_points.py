@@ -35,7 +35,7 @@ def recorded_points(state: ClusterState, vm: VmRecord, now_ms: int) -> list[Reco
         if old_disk.vm == vm.uuid and old_disk.id != vm.returning_to
         if not is_being_removed(state, old_disk)
         # A failover on a shared pool takes the disks along, and leaves only a domain behind.
-        if not (old_disk.awaited and vm.location.is_shared)
+        if not (old_disk.has_no_files or (old_disk.awaited and vm.location.is_shared))
     )
     return rank_points((_disks_point(state, vm, now_ms), *replicas, *old_disks))
 

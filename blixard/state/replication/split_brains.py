@@ -17,6 +17,8 @@ from blixard.model.vm_recovery import OldDiskRecord, ReportSplitBrain
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.old_disks import disks_using_space
 
+TWO_WRITERS = "two guests may have written to the shared disks"
+
 
 def report(
     state: ClusterState, command: c.Command, body: ReportSplitBrain
@@ -83,9 +85,10 @@ _message_cache = _MessageCache()
 
 
 def _message(old: OldDiskRecord, found_at_ms: int) -> str:
+    result = TWO_WRITERS if old.has_no_files else f"old disk {old.id} has those writes"
     return (
         f"split brain: after its failover the guest kept running on node {old.node} until "
-        f"{_to_datetime(found_at_ms):%Y-%m-%d %H:%M:%S} UTC, and old disk {old.id} has those writes"
+        f"{_to_datetime(found_at_ms):%Y-%m-%d %H:%M:%S} UTC, and {result}"
     )
 
 

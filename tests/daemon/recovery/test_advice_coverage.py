@@ -38,6 +38,7 @@ HOST_COMMANDS = {
 }
 """The kinds that advise only other programs. `HOST_TESTS` runs these on lab hosts."""
 WITHOUT_COMMANDS = {
+    "duplicate_address",
     "image_damaged",
     "pool_space_low",
     "pool_unsafe_for_ha",

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
 
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore
+from tests.support.remedies import advised_commands
 
 pytestmark = pytest.mark.slow
 
@@ -65,10 +68,45 @@ async def test_restored_vm_stays_in_use_only_if_it_was_started(
     assert list(map(read_text, paths["node2"])) == newer["started"]
 
 
-async def test_reused_name_gets_another_mac(cluster: OperatedCluster, restore: RaftRestore) -> None:
+async def test_only_a_chosen_mac_can_be_a_duplicate(
+    cluster: OperatedCluster, restore: RaftRestore
+) -> None:
     await restore.save()
     await cluster.add_vm("db", node="node2")
+    (mac,) = cluster.state.macs
     await restore.restore()
+    assert "node2 has not joined" in await cluster.run("trash list")
     await cluster.add_vm("db")
+    assert mac not in cluster.state.macs
+    await cluster.run("vm stop db")
+    await cluster.run(f"vm update db --nic network=user,mac={mac}")
+    await cluster.run("vm backup create db")
     await restore.bring_back("node2")
-    assert len(cluster.state.macs) == len(cluster.state.vms) == 2
+    problem = await cluster.problem("duplicate_address", "vm/db")
+    in_place = "vm backup restore db --replace"
+    assert "give that VM another MAC" in await cluster.run(in_place, code=None)
+    await cluster.run("vm update db --nic network=user,mac=52:54:00:00:00:77")
+    await cluster.until_cleared(problem)
+    await cluster.run(in_place)
+
+
+async def test_split_brain_on_shared_disks_stays_listed(
+    cluster: OperatedCluster, restore: RaftRestore
+) -> None:
+    await cluster.add_shared_pool()
+    await cluster.run("vm create db --image tiny --memory 128MiB --pool shared --node node2")
+    await cluster.run("vm backup schedule set often --all --every 1d --keep-last 2")
+    await restore.save()
+    await cluster.run("vm update db --description newer")
+    await restore.restore()
+    await cluster.run("cluster recovery restore-vms --hosts-are-off")
+    await restore.bring_back("node2")
+    (key,) = cluster.state.old_disks
+    problem = await cluster.problem("split_brain", f"old-disk/{key}", "file systems")
+    plan = await cluster.client.recovery_plan()
+    assert "two guests may have written" in plan.undecided[0] and "(last 2)" in plan.deletions[0]
+    await cluster.run(shlex.join(*advised_commands(plan.deletions[0])))
+    assert key not in await cluster.run("vm recovery-points db")
+    await cluster.run(f"vm recover db --old-disk {key} --force", code=1)
+    await cluster.run_advice(problem)
+    assert not cluster.state.old_disks and cluster.vm("db").state == "running"

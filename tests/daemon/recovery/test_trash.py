@@ -128,3 +128,12 @@ async def test_explicit_deletions_need_no_description_and_no_space(
     await cluster.run("volume delete local-data")
     await cluster.run("volume delete pooled-data")
     assert not list(cluster.root.rglob("*.qcow2")) and not await cluster.client.trash()
+
+
+async def test_replica_without_an_index_keeps_its_disks(cluster: OperatedCluster) -> None:
+    replica = await stray_replica(cluster, is_described=False)
+    (replica / "index").unlink()
+    disks = sorted(replica.glob("*.qcow2"))
+    await cluster.bring_back("node2")
+    assert (await only_entry(cluster, "node2")).state == "refused"
+    assert disks and all(disk.exists() for disk in disks)

@@ -156,7 +156,7 @@ async def test_the_old_node_never_deletes_the_disk_after_a_failover(hosts: Hosts
     await fail_over(hosts, vm.uuid, "n2")
     await hosts["n1"].start()
     hosts.commit(c.NoteSilence(node="n1", silent=False), "n2")
-    await hosts.until(lambda: not hosts.state.old_disks)
+    await hosts.until(lambda: not any(old.awaited for old in hosts.state.old_disks.values()))
     assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}
     assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
 

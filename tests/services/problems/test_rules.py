@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from blixard.model import standby
 from blixard.model.cluster import MemberClock, Role
+from blixard.model.data_version import UNVERSIONED
 from blixard.model.drill import DrillHistory, DrillResult, DrillSchedule
 from blixard.model.ha import HaMode
 from blixard.model.live_copy import LiveCopyStatus
@@ -48,7 +49,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.transport import PathKind, RelayConnection
 from blixard.model.trash import TrashEntry, TrashState
 from blixard.model.verification import VerificationRecord, VerificationState
-from blixard.model.vm import DiskSpec, Power, VmState
+from blixard.model.vm import DiskSpec, NicSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.scheduler.backup.offsite import OVERDUE_MS
@@ -58,6 +59,8 @@ from blixard.services.problems.facts import PER_KIND_MAX
 from blixard.services.problems.rules import RESTORE_QUORUM, truncate
 from blixard.services.problems.service import LIST_METHODS
 from blixard.state.nodes.force_new_cluster import with_single_member
+from blixard.state.recovery.progress import begin_catch_up
+from blixard.state.tables import vms as vm_table
 from tests.cli.test_conventions import parse
 from tests.scheduler.placement.test_platform import OLD
 from tests.services.problems.world import RELAY, World
@@ -133,6 +136,12 @@ def lose_root_disk(world: World) -> None:
 def misplace_guest(world: World) -> None:
     uuids = (world.vm().uuid,)
     observe("n2", misplaced_domains=uuids, misplaced_guests=uuids)(world)
+
+
+def duplicate_mac(world: World) -> None:
+    world.change_vm(spec=replace(world.vm().spec, nics=(NicSpec(mac="52:54:00:00:00:01"),)))
+    state = vm_table.put(world.state, replace(world.vm(), uuid="twin", name="twin"))
+    world.state = begin_catch_up(state, UNVERSIONED)
 
 
 def lose_image(world: World) -> None:
@@ -358,6 +367,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [vm(live_copy=LiveCopy("c", LiveCopyStatus(error="the store is away")))]),
     ("guest_on_wrong_node", "vm/web", "vm start web", [on_pool, misplace_guest]),
     ("guest_on_wrong_node", "vm/web", "may be the newest", [misplace_guest]),
+    ("duplicate_address", "vm/web", "either VM", [duplicate_mac]),
     ("orphaned_disks", "pool/nas", "orphans nas",
      [on_pool, observe("n2", orphaned_disks=("nas/1a",))]),
     ("deletion_refused", "trash/1a", "trash add 1a --node n2",
