@@ -39,6 +39,7 @@ class RecoveryPlan(Value, frozen=True):
     :param awaited_pools: likewise for pools.
     :param changes: the records that the latest recovery has taken from newer data.
     :param undecided: what is kept until an operator decides.
+    :param deleted_vms: the UUIDs of the VMs that seem to have been deleted after the state backup.
     """
 
     is_catching_up: bool = False
@@ -47,6 +48,7 @@ class RecoveryPlan(Value, frozen=True):
     changes: tuple[str, ...] = ()
     undecided: tuple[str, ...] = ()
     deletions: tuple[str, ...] = ()
+    deleted_vms: tuple[str, ...] = ()
 
 
 class SetRestorePause(Value, frozen=True, tag="set_restore_pause"):

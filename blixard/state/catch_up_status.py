@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.replicated.descriptions import Description
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 
 SHARED_RECORDS = "shared"
@@ -64,3 +65,13 @@ def awaited_nodes(state: ClusterState) -> list[str]:
 def may_lack_newer_copies(state: ClusterState) -> bool:
     """Return whether any stopped VM may have failed over to a host that is still awaited."""
     return state.restore_pause is not None and bool(awaited_nodes(state))
+
+
+def seems_deleted(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether a VM has left its node after the state backup, and no other node has the VM.
+
+    That is no proof of a deletion: the VM may have moved to a host that has lost its data.
+    """
+    origin = state.record_origins.get(vm.uuid)
+    is_gone = origin is not None and origin.is_removed and not vm.has_copy
+    return is_gone and state.restore_pause is not None and not awaited_nodes(state)

@@ -75,7 +75,9 @@ async def restore_vms(
     add: Annotated[
         list[str] | None,
         typer.Option(
-            "--add", metavar="NAME", help="Also restore a VM that the state lacks. Repeatable."
+            "--add",
+            metavar="NAME",
+            help="Also restore a VM that the state lacks, or that was deleted. Repeatable.",
         ),
     ] = None,
     start: Annotated[

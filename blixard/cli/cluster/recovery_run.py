@@ -71,7 +71,9 @@ class SiteRecovery:
             if asyncio.get_running_loop().time() >= self._examination_deadline:
                 raise _error("nodes are still catching up: see 'blixard cluster recovery status'")
             await asyncio.sleep(POLL_SECONDS)
-        self._site = self._site._replace(awaited_nodes=plan.awaited_nodes)
+        self._site = self._site._replace(
+            awaited_nodes=plan.awaited_nodes, deleted_vms=plan.deleted_vms
+        )
         if (pause := await self._client.restore_pause()) is None:
             raise _error("the cluster is not paused: run 'blixard cluster recovery pause' first")
         return pause
@@ -174,6 +176,8 @@ class SiteRecovery:
             await self._client.recover_vm(name, from_node=vm.node, host_is_off=True)
             self._record(name, "failed over to a surviving replica")
         elif steps := vm_steps.disk_steps(vm := await self._examined(name)):
+            if name not in self._to_add:
+                vm_steps.require_not_deleted(self._site, vm)
             await self._replace_lost_disks(vm, steps, await self._best_point(name))
         else:  # The disks of a deleted VM survive until its retention ends.
             await self._checked_points(name, needs_all=name in self._to_add)

@@ -28,6 +28,7 @@ class RecordOrigin(Value, frozen=True):
     :param change: what the catch-up has changed; '' for a record from the restored state.
     :param requests: the settings that callers have changed since the recovery, or "deletion".
     :param dropped_requests: the requests that the catch-up has undone, until they are repeated.
+    :param is_removed: whether `node` has removed the VM's description, which a loss would leave.
     """
 
     version: DataVersion = UNVERSIONED
@@ -37,6 +38,7 @@ class RecordOrigin(Value, frozen=True):
     change: str = ""
     requests: tuple[str, ...] = ()
     dropped_requests: tuple[str, ...] = ()
+    is_removed: bool = False
 
 
 class UndecidedData(Value, frozen=True):
@@ -95,6 +97,7 @@ class FinishScan(Value, frozen=True, tag="finish_scan"):
     :param confirmed: the UUIDs of the VMs whose disks the proposer has found.
     :param running: the UUIDs of the guests that run on the proposer's host.
     :param replicas: the proposer's complete replicas, by VM UUID.
+    :param removed: the UUIDs of the proposer's VMs that its surviving descriptions lack.
     """
 
     pool: str = ""
@@ -102,3 +105,4 @@ class FinishScan(Value, frozen=True, tag="finish_scan"):
     running: tuple[str, ...] = ()
     replicas: dict[str, StandbyRecord] = {}
     undecided: tuple[UndecidedData, ...] = ()
+    removed: tuple[str, ...] = ()

@@ -129,9 +129,18 @@ class CatchUpLoop:
                 and (replica := await self._replica(finding))
             },
             undecided=undecided,
+            removed=await self._removed_vms(findings),
         )
         await self._commit(report)
         _log.info("caught up with the node's data", node=ports.node, undecided=len(undecided))
+
+    async def _removed_vms(self, findings: Sequence[Finding]) -> tuple[str, ...]:
+        ports = self._ports
+        if not any(finding.ref.kind is DataKind.NODE for finding in findings):
+            return ()  # The host is new, or has lost its descriptions too.
+        refs = await ports.descriptions.store.list_described()
+        described = {ref.key for ref in refs if ref.kind is DataKind.VM}
+        return tuple(sorted({*ports.state().vms_by_node.get(ports.node, ())} - described))
 
     async def _scan_pools(self, *, only_shared: bool = False) -> None:
         for pool in self._due_pools(only_shared=only_shared):

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from blixard.model.replicated.records import VmRecord
 from blixard.model.restore_pause import RecoveryPlan
-from blixard.state.catch_up_status import awaited_nodes, needs_scan
+from blixard.scheduler.recovery.vm_steps import deleted_vm_advice, deletion_commands
+from blixard.state.catch_up_status import awaited_nodes, needs_scan, seems_deleted
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import NOT_EXAMINED, problem_on
@@ -31,6 +33,7 @@ def recovery_plan(state: ClusterState, now_ms: int) -> RecoveryPlan:
         changes=tuple(sorted(filter(None, (o.change for o in state.record_origins.values())))),
         undecided=tuple(sorted((*_undecided(state), *_dropped_requests(state)))),
         deletions=tuple(sorted(_deletions(state, now_ms))),
+        deleted_vms=tuple(sorted(vm.uuid for vm in state.vms.values() if seems_deleted(state, vm))),
     )
 
 
@@ -44,13 +47,27 @@ def _undecided(state: ClusterState) -> Iterator[str]:
             yield f"{old.node}: {TWO_WRITERS} of VM {old.name}: see 'blixard status'"
         elif is_diverged and not old.deleting:
             yield f"{old.node}: old disk {old.id} may have writes that VM {old.name} lacks"
-    missing = "lost, or deleted after the state backup"
+    is_complete = not awaited_nodes(state)
     for vm in state.vms.values():
         if lost_disks(vm):
-            yield f"{vm.node}: disks of VM {vm.name} were {missing}"
+            yield f"{vm.node}: {_describe_loss(state, vm, is_complete=is_complete)}"
     for volume in state.volumes.values():
         if volume.report.lost and state.vm_by_volume(volume.name) is None:
-            yield f"{volume.node}: volume {volume.name} was {missing}"
+            yield f"{volume.node}: volume {volume.name} was lost, or deleted after the state backup"
+
+
+def _describe_loss(state: ClusterState, vm: VmRecord, *, is_complete: bool) -> str:
+    """Advise a deletion only if that cannot cost a surviving root disk or replica."""
+    origin = state.record_origins.get(vm.uuid)
+    if "" not in lost_disks(vm) or origin is None or origin.is_confirmed or vm.has_copy:
+        return f"VM {vm.name} has lost disks: see 'blixard status'"
+    if seems_deleted(state, vm):
+        return deleted_vm_advice(vm.spec)
+    fate = "was lost" if is_complete else "was lost, or is on an awaited node"
+    return (
+        f"the root disk of VM {vm.name} {fate}. If instead the VM was deleted after the state "
+        f"backup, run {deletion_commands(vm.spec)}, or restore-vms brings the VM back"
+    )
 
 
 def _dropped_requests(state: ClusterState) -> Iterator[str]:

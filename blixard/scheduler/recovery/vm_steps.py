@@ -16,7 +16,7 @@ from blixard.model.recovery_point import PointKind, RecoveryPoint
 from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.requests import ListRecoveryPointsReply
 from blixard.model.restore_pause import is_legacy_unexamined
-from blixard.model.vm import Vm, VmState
+from blixard.model.vm import Vm, VmSpec, VmState
 from blixard.model.volume import Volume
 
 
@@ -28,6 +28,7 @@ class Site(NamedTuple):
     awaited_nodes: Collection[str] = ()
     recorded: Collection[str] = ()
     hosts_are_off: bool = False
+    deleted_vms: Collection[str] = ()
 
 
 class DiskSteps(NamedTuple):
@@ -57,6 +58,27 @@ def require_all_copies_known(site: Site, name: str) -> None:
             f"node {min(site.awaited_nodes)} has not returned, and may run VM {name} or have its "
             "newest disks: join that node, or use --hosts-are-off"
         )
+
+
+def deletion_commands(spec: VmSpec) -> str:
+    """Return the quoted commands that delete a VM, but neither its volumes nor its backups."""
+    unprotect = f"'blixard vm update {spec.name} --no-deletion-protection' and "
+    return f"{unprotect if spec.deletion_protection else ''}'blixard vm delete {spec.name}'"
+
+
+def deleted_vm_advice(spec: VmSpec) -> str:
+    """Return the choices for a VM in `RecoveryPlan.deleted_vms`."""
+    return (
+        f"VM {spec.name} seems to have been deleted after the state backup. If so, run "
+        f"{deletion_commands(spec)}. To restore the VM from a backup instead, run "
+        f"'blixard cluster recovery restore-vms --add {spec.name}'"
+    )
+
+
+def require_not_deleted(site: Site, vm: Vm) -> None:
+    """Refuse to revive a deleted VM, whose guest could compete with its replacement."""
+    if vm.uuid in site.deleted_vms and vm.status.root_disk_lost:
+        raise _error(deleted_vm_advice(vm.spec))
 
 
 def obstacle(site: Site, vm: Vm, volumes: Iterable[Volume], pools: Iterable[Pool]) -> str:

@@ -13,6 +13,7 @@ from blixard.services.problems import vm_remedies
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.strays import survivor_advice
 from blixard.services.problems.text import join_names
+from blixard.state.catch_up_status import seems_deleted
 from blixard.state.liveness import unreachable_since
 from blixard.state.replication.old_disk_contents import disk_pools
 from blixard.state.replication.recovery_points import recorded_points
@@ -55,6 +56,11 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
         return vm_remedies.for_lost_host(facts, vm)
     if advice := survivor_advice(facts, vm):
         return facts.privileged(advice)
+    if "" in lost_disks(vm) and seems_deleted(facts.state, vm):
+        return facts.privileged(
+            "the VM seems to have been deleted after the state backup: see "
+            "'blixard cluster recovery status'"
+        )
     best = best_point(recorded_points(facts.state, vm, facts.now_ms))
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)

@@ -80,6 +80,9 @@ def finish_scan(state: ClusterState, command: c.Command, body: FinishScan) -> Ru
     for uuid in body.confirmed:
         if (origin := state.record_origins.get(uuid)) and origin.node == node:
             state = with_origin(state, uuid, replace(origin, is_confirmed=True))
+    for uuid in body.removed:
+        if (origin := state.record_origins.get(uuid)) and origin.node == node:
+            state = with_origin(state, uuid, replace(origin, is_removed=True))
     if not body.pool and needs_scan(state, node):
         state = _without_impossible_failovers(state, node, body)
     running = [vm for uuid in body.running if (vm := state.vms.get(uuid)) and vm.node == node]

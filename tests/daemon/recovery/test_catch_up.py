@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import shutil
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from blixard.hypervisor.contract.backend import DomainState
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore
+from tests.support.remedies import advised_commands
 
 pytestmark = pytest.mark.slow
 
@@ -58,6 +60,41 @@ async def test_undeleted_vm_outlives_its_former_retention(cluster: OperatedClust
     await cluster.run("cluster recovery resume")
     await cluster.until(lambda: not cluster.state.deleted_vms)
     await cluster.assert_runs_with("db", data)
+
+
+async def test_purged_vms_are_told_from_lost_vms(cluster: OperatedCluster) -> None:
+    data = {name: await cluster.add_vm(name) for name in ("lost", "wanted")}
+    await cluster.add_vm("purged", "--deletion-protection")
+    await cluster.run("vm backup create --all")
+    await (restore := RaftRestore(cluster)).save()
+    await cluster.run("vm update purged --no-deletion-protection")
+    await cluster.run("vm delete purged wanted --force")
+    directory = cluster.files("lost")[0].parent
+    await cluster["node1"].power_off()
+    shutil.rmtree(directory)
+    await restore.restore()
+
+    await cluster.problem("vm_disk_lost", "vm/purged", "seems to have been deleted")
+    assert "1 of 3 VMs" in await cluster.run(RESTORE_VMS, code=1)
+    purged, wanted = map(advised_commands, (await cluster.client.recovery_plan()).undecided)
+    for command in (*purged[:-1], wanted[-1]):
+        await cluster.run(shlex.join(command))
+    assert {*cluster.state.vm_names} == {*data}
+    for name, written in data.items():
+        await cluster.assert_runs_with(name, written)
+
+
+async def test_undeleted_vm_starts_without_its_lost_volume(cluster: OperatedCluster) -> None:
+    await cluster.run("cluster retention --keep 1d")
+    data = await cluster.add_vm("db")
+    await cluster.run("vm delete db --force")
+    await (restore := RaftRestore(cluster)).save()
+    await cluster.run("volume delete db-data")
+    await restore.restore()
+    await cluster.problem("volume_lost", "volume/db-data")
+    assert "is lost" in await cluster.run("vm undelete db")
+    await cluster.run("vm start db")
+    await cluster.assert_runs_with("db", data[:1])
 
 
 async def test_replica_that_the_state_lacks_beats_the_backup(cluster: OperatedCluster) -> None:

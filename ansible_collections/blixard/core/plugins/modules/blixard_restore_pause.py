@@ -56,6 +56,7 @@ plan:
       decision, and what the end of the pause deletes.
     - The data of C(awaited_nodes) and C(awaited_pools) has not been compared with the state. C(is_catching_up) is
       true while a reachable node is still comparing.
+    - C(deleted_vms) has the UUIDs of the VMs that seem to have been deleted after the state backup.
   type: dict
   returned: success
   version_added: "0.18.0"
