@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import re
+import shlex
+import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -10,20 +15,39 @@ from blixard.client import Client
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
+from tests.support.clusters.site import run_cli
 from tests.support.clusters.stray_data import make_newer
-from tests.support.programs.daemon import DaemonProcess
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import virsh
+from tests.support.runbook import PAGES
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long]
 
 NAME = "e2e-gate1"
+HALT = b"\xfa\xf4".ljust(510, b"\0") + b"\x55\xaa"
+
+
+def qemu_io(disk: Path, command: str) -> None:
+    subprocess.run(["qemu-io", "-f", "qcow2", "-c", command, disk], check=True)
+
+
+def make_vm_as_documented(node: DaemonProcess, uuid: str, directory: Path) -> None:
+    """Run the commands of the manual, which make the VM `NAME` from a restored root disk."""
+    section = (PAGES / "trash.md").read_text().partition("## Using restored data")[2]
+    section = section.replace("/var/lib/blixard/vms/UUID", f"{node.data_dir}/vms/{uuid}")
+    section = section.replace("rescued.qcow2", f"{directory}/rescued.qcow2")
+    section = section.replace("create rescued", f"create {NAME} --memory 64MiB")
+    convert, *commands = re.findall(r"(?m)^    (?:blixard )?(.+)$", section)
+    subprocess.run(shlex.split(convert), check=True)
+    for command in commands:
+        run_cli(node, command)
 
 
 def test_guest_that_is_newer_than_its_deletion_survives(
     node: DaemonProcess, tmp_path: Path
 ) -> None:
-    (tmp_path / "halt").write_bytes(b"\xfa\xf4".ljust(510, b"\0") + b"\x55\xaa")
+    (tmp_path / "halt").write_bytes(HALT)
     spec = VmSpec(name=NAME, image="halt", memory_mib=64, disk_mib=8, disks=(DiskSpec("data", 8),))
     layout = Layout(node.data_dir)
     with Client(node.endpoint) as client:
@@ -46,10 +70,56 @@ def test_guest_that_is_newer_than_its_deletion_survives(
         assert uuid in virsh("list", "--uuid")
 
         virsh("destroy", uuid)
+        qemu_io(layout.root_disk(uuid), "write -P 7 1M 4k")
         client.add_to_trash(entry.id)
         client.wait_vm(NAME, [WaitCondition.ABSENT])
         client.delete_image("halt", "1")
         client.restore_from_trash(entry.id)
         assert layout.root_disk(uuid).exists() and list(node.data_dir.glob("images/sha256/*/*"))
+        make_vm_as_documented(node, uuid, tmp_path)
         client.purge_trash(entry.id)
+        rescued = client.vm(NAME)
+        assert rescued.status.state == "running"
+        run_cli(node, f"vm stop {NAME} --force")
+        for read in ("read -P 0xfa 0 1", "read -P 7 1M 4k"):  # from the image, and from the overlay
+            qemu_io(layout.root_disk(rescued.uuid), read)
+        run_cli(node, f"vm delete {NAME} --yes")
     assert not list(layout.vms.iterdir()) and uuid not in virsh("list", "--all", "--uuid")
+
+
+@pytest.fixture
+def small_mount() -> Iterator[Path]:
+    with scratch_directory() as mount:
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=16m,mode=755", "x", mount], check=True)
+        yield mount
+        subprocess.run(["umount", "--lazy", mount], check=True)
+
+
+@pytest.mark.parametrize("sharing", ["", "--shared"])
+def test_deletions_free_space_in_a_full_pool(
+    small_mount: Path, node: DaemonProcess, tmp_path: Path, sharing: str
+) -> None:
+    (tmp_path / "halt").write_bytes(HALT)
+    options = "--image halt --memory 64MiB --disk 1MiB --pool small"
+    for command in (
+        f"image import {tmp_path}/halt --name halt --version 1",
+        f"pool create small --path {small_mount} {sharing}",
+        f"vm create {NAME} {options} --volume big,size=1MiB",
+        f"vm create {NAME}-kept {options} --no-start",
+        "cluster retention --keep 1d",
+    ):
+        run_cli(node, command)
+    for commands in (
+        (f"vm delete {NAME}-kept --yes", f"vm purge {NAME}-kept --yes"),
+        ("cluster retention --keep 0", f"vm delete {NAME} --force --yes"),
+        ("volume delete big --yes",),
+    ):
+        with pytest.raises(OSError, match="No space"), (small_mount / "ballast").open("ab") as file:
+            file.write(bytes(16 << 20))
+        node.kill()  # The daemon must also accept a pool that is full from the start.
+        node.start()
+        for command in commands:
+            run_cli(node, command)
+        wait_until(lambda: os.statvfs(small_mount).f_bavail, "the space is free")
+    assert not list(small_mount.rglob("*.qcow2"))
+    run_cli(node, "pool delete small --yes")
