@@ -8,13 +8,28 @@ from typing import NamedTuple
 class Row(NamedTuple):
     """Commands on the running VM ``@``, which has the volume ``@-data``. ``~`` is a directory.
 
-    `before` runs before the state backup, and `after` runs after it. Commands are separated by
-    semicolons. A command that begins with ``!`` is a method of the test's `Operator`.
+    `before` runs before the state backup, and `after` runs after it. `repeat` runs after the
+    restore, and repeats the deletions that the manual leaves to the operator. Commands are
+    separated by semicolons. A command that begins with ``!`` is a method of `Operator`.
     """
 
     after: str
     before: str = ""
     node: str = "node1"
+    repeat: str = ""
+    needs_raft: bool = False
+
+
+class Table(NamedTuple):
+    """Rows that share a cluster and a restore.
+
+    :param calls: the changing RPCs that succeed in these rows, and not in those of `GUESTS`.
+    :param reset: the settings that the rows change, and that the restore takes back.
+    """
+
+    rows: dict[str, Row]
+    calls: str = ""
+    reset: str = ""
 
 
 _NEW = "--memory 64MiB --disk 2MiB --node node2"
@@ -22,14 +37,15 @@ _BACKUP, _STOP = "vm backup create @", "vm stop @ --force"
 _DELETE = "vm delete @ --force --yes"
 _PURGE = f"{_DELETE}; vm purge @ --yes"
 
-ROWS = {
+_GUEST_ROWS = {
     "power": Row("vm start @; vm pause @; vm resume @; vm reset @; vm restart @", _STOP),
     "renamed": Row(f"{_STOP}; vm rename @ @-new; vm create @ --image tiny {_NEW}", node="node2"),
     "undeleted": Row("vm undelete @; vm start @; vm update @ --deletion-protection", _DELETE),
     "retained": Row(_DELETE),
     "recreated": Row(
         f"{_PURGE}; volume delete @-data --yes;"
-        f"vm create @ --image tiny {_NEW} --volume @-data,size=1MiB"
+        f"vm create @ --image tiny {_NEW} --volume @-data,size=1MiB",
+        repeat="!follow_plan @",
     ),
     "volumes": Row(
         "volume create @-spare --size 1MiB; volume resize @-data --size 2MiB;"
@@ -72,39 +88,155 @@ ROWS = {
         node="node3",
     ),
 }
+GUESTS = Table(_GUEST_ROWS, reset="cordons")
 
-WITHOUT_ROW = {
-    "the call changes neither a record nor a disk": (
-        "ExecInVm CopyToVm CopyFromVm OpenVmConsole OpenVmDisplay ReadVmBackupFile CheckVmDisks "
-        "GetNodeDiagnostics VerifyVmImage SendTestNotification CancelImageTransfer StartVmAlone "
-        "AdmitMigration TransferLeadership ResyncState RenewLease"
-    ),
-    "the call changes a store or a bucket, which a state restore leaves alone": (
-        "VerifyVmBackups DeleteVmBackups InitVmBackupStore PruneBackupSchedule StartOffsiteCopy "
-        "DrillVmBackup"
-    ),
-    "the trash has no records in the state": "AddToTrash PurgeTrash RestoreFromTrash",
-    "a state restore resets credentials, membership and locks": (
-        "CreateToken RevokeToken CreateSignInLink CreateEnrolment RevokeEnrolment JoinCluster "
-        "EnterCluster LeaveCluster RenewCertificate RenewMemberCertificate SetMemberRole "
-        "LocateMember AcquireMaintenanceLock RenewMaintenanceLock ReleaseMaintenanceLock "
-        "SetHaArmed EndFailoverWait SetRestorePause DeclareLost"
-    ),
-    "no data describes the setting, which returns to its value in the state backup": (
-        "SetPlacementRules SetImageRules SetBackupSchedule DeleteBackupSchedule SetOffsiteCopy "
-        "DeleteOffsiteCopy SetNodeBmc DeleteNodeBmc CheckNodeBmc CordonNode UncordonNode "
-        "SetNotificationTarget DeleteNotificationTarget"
-    ),
-    "the call deletes an unused record, which comes back": (
-        "DeleteVmImage DropVmImageCopy DeletePool DeleteNetwork DeleteSecurityGroup "
-        "DeleteDeviceClass RemoveMember DiscardForeignDomain"
-    ),
-    "the call writes the same kind of record as a row": (
-        "ShareVmImage FetchVmImage ApplyVmImage PrefetchVmImage ReplicateVmImage RaisePlatform "
-        "ImportVm AdoptVm AdoptDisk ReturnVms BalanceCluster"
-    ),
-    "the call needs work in progress, which the cluster simulation has": (
-        "CancelOperation ResolveOperation CancelLiveCopy"
-    ),
+_IMPORT_IMAGE = "image import ~/other.img --name @ --version 1"
+_DELETIONS = (
+    "image delete @:1; pool delete @; network delete @; security-group delete @;"
+    "device-class delete @; volume delete @"
+)
+_SCHEDULE = "--label backup=never --every 1d"
+
+RESOURCES = Table(
+    {
+        "copied": Row(
+            f"{_STOP}; vm export @ ~/@.tar; vm import ~/@.tar --name @-imported --start;"
+            "!add_foreign_domain @; vm adopt @ --name @-adopted --start",
+            "vm update @ --no-volumes",
+        ),
+        "orphans": Row("!adopt_orphan @; !discard_orphan @; !use_trash @"),
+        "unused": Row(
+            _DELETIONS,
+            f"{_IMPORT_IMAGE}; !make_directory ~/@; pool create @ --path ~/@ --plain-directory;"
+            "network create @ --subnet 10.20.0.0/24; security-group create @;"
+            "device-class create @ --bus usb --id 0529:0001; volume create @ --size 1MiB",
+            repeat=f"{_DELETIONS.replace('delete', 'show')}; {_DELETIONS}",
+        ),
+        "backups": Row(
+            f"{_BACKUP}; vm backup verify @; vm backup drill @; !delete_oldest_backup @;"
+            f"vm backup init nas; vm backup schedule set new {_SCHEDULE};"
+            "vm backup schedule prune former; vm backup schedule delete former",
+            f"{_BACKUP}; vm backup schedule set former {_SCHEDULE}",
+        ),
+        "access": Row(
+            "token revoke former; token create --name new --role viewer; !replace_enrolment;"
+            "node lock renew alice; node lock release alice; node lock acquire bob",
+            "token create --name former --role admin; cluster token create;"
+            "node lock acquire alice --ttl 1h",
+        ),
+        "rules": Row(
+            "cluster placement --memory-overcommit 1.2; image rules --unused-days 30;"
+            "node uncordon node3; node cordon node2",
+            "node cordon node3",
+        ),
+    },
+    calls="""
+        ImportVm AdoptVm AdoptDisk DiscardForeignDomain AddToTrash RestoreFromTrash PurgeTrash
+        DeleteVmImage DeletePool DeleteNetwork DeleteSecurityGroup DeleteDeviceClass
+        VerifyVmBackups DrillVmBackup DeleteVmBackups InitVmBackupStore SetBackupSchedule
+        PruneBackupSchedule DeleteBackupSchedule CreateToken RevokeToken CreateEnrolment
+        RevokeEnrolment AcquireMaintenanceLock RenewMaintenanceLock ReleaseMaintenanceLock
+        SetPlacementRules SetImageRules CordonNode UncordonNode
+    """,
+    reset="schedules placement_rules image_rules cordons",
+)
+
+OPERATIONS = Table(
+    {
+        "cancelled": Row(f"!cancel_migration @; {_STOP}; !cancel_live_restore @", _BACKUP),
+        "resolved": Row("!resolve_migration @", node="node3"),
+        "returned": Row("node return node2 --uncordon", "node drain node2", node="node2"),
+        "lost-pool": Row(
+            f"{_STOP}; !lose_pool @; cluster recovery pause;"
+            "cluster recovery restore-vms --lost-pool @; cluster recovery resume; vm start @",
+            "!make_directory ~/@; pool create @ --path ~/@ --plain-directory --shared;"
+            f"vm update @ --pool @; {_BACKUP}",
+            repeat="pool show @; pool delete @",
+        ),
+        "balanced": Row("!balance @"),
+        "upgraded": Row(
+            f"!upgrade_qemu; cluster platform --raise; vm create @-new --image tiny {_NEW}"
+        ),
+    },
+    calls="""
+        CancelOperation CancelLiveCopy ResolveOperation ReturnVms SetRestorePause DeclareLost
+        BalanceCluster RaisePlatform
+    """,
+    reset="cordons",
+)
+
+MEMBERS = Table(
+    {
+        "removed": Row(
+            "cert renew node4; cluster remove node4",
+            "!join node4",
+            repeat="node show node4; cluster remove node4",
+        ),
+        "left": Row("!leave node4", needs_raft=True),
+        "joined": Row("!stop node4; !join node5; vm migrate @ --to node5"),
+        "voters": Row(
+            "cluster demote node3; cluster promote node2; cluster promote node3; !locate node2;"
+            "cluster resync node3 --from node1"
+        ),
+        "leader": Row("cluster transfer node2", needs_raft=True),
+        "alone": Row("!start_alone @"),
+        "armed": Row(
+            "!replicate @; !arm @; !forward_renewal; cluster ha end-wait; cluster ha disarm",
+            node="node2",
+        ),
+    },
+    calls="""
+        RenewMemberCertificate RenewCertificate RemoveMember LeaveCluster EnterCluster JoinCluster
+        SetMemberRole LocateMember ResyncState TransferLeadership StartVmAlone RenewLease
+        EndFailoverWait SetHaArmed
+    """,
+)
+
+SERVERS = Table(
+    {
+        "guest": Row(
+            "vm cp ~/policy @:/tmp/file; vm cp @:/tmp/file ~/copy; !open_sessions @",
+            f"{_STOP}; vm update @ --graphics vnc; vm start @",
+        ),
+        "images": Row(
+            "!cancel_transfer @; !import_on_node @; image verify @:1; image prefetch @:1 node2;"
+            "image drop @:1 --node node2; image share @:2 --replicas 2;"
+            f"vm create @-new --image @:2 {_NEW}"
+        ),
+        "offsite": Row(
+            f"!make_file_system @; {_BACKUP};"
+            "vm backup restore-file @ /etc/hosts --disk @-data --to ~/hosts;"
+            "vm backup offsite run far; vm backup offsite set far --pause;"
+            "vm backup offsite delete far",
+            "!add_bucket far; vm backup init far; vm backup offsite set far",
+        ),
+        "monitoring": Row(
+            "!set_bmc node2; node bmc check node2; node bmc delete node1; !add_webhook new;"
+            "notification test new; notification delete former",
+            "!start_bmcs; !set_bmc node1; !add_webhook former",
+        ),
+    },
+    calls="""
+        ExecInVm CopyToVm CopyFromVm OpenVmConsole OpenVmDisplay CreateSignInLink
+        GetNodeDiagnostics CancelImageTransfer ShareVmImage FetchVmImage ApplyVmImage VerifyVmImage
+        PrefetchVmImage DropVmImageCopy ReplicateVmImage ReadVmBackupFile StartOffsiteCopy
+        SetOffsiteCopy DeleteOffsiteCopy SetNodeBmc CheckNodeBmc DeleteNodeBmc
+        SetNotificationTarget SendTestNotification DeleteNotificationTarget
+    """,
+    reset="offsite_copies bmcs notifications",
+)
+"""These rows need real servers and programs, and cannot run in virtual time."""
+
+TABLES = {
+    "guests": GUESTS,
+    "resources": RESOURCES,
+    "operations": OPERATIONS,
+    "members": MEMBERS,
+    "servers": SERVERS,
 }
-"""The names of the other changing RPCs, by reason."""
+
+NOT_ON_ETCD = {
+    "TransferLeadership": "the engine does not support the call",
+    "EnterCluster": "the engine refuses the call, because the settings determine the cluster",
+    "LeaveCluster": "the engine refuses the call, because the settings determine the cluster",
+}

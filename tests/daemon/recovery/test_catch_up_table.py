@@ -1,28 +1,29 @@
 """Commands run between a state backup and its restore, and the resumed cluster has their results.
 
-All rows share one cluster and one restore, because a cluster for each row would take minutes.
+The rows of a table share a cluster and a restore, because a cluster for each would take minutes.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from contextlib import aclosing
 from operator import attrgetter
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from blixard.client import aio
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.host.layout import Layout
-from blixard.model.vm import VmSpec
+from blixard.model.base import Value
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.schema.methods import METHODS, Effect
-from blixard.state.activities.vm_activities import activities
+from blixard.services.base.call import Call
+from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
-from blixard.state.pools.disks import disks_of
 from blixard.state.pools.orphans import recorded_disks
-from tests.daemon.recovery.catch_up_rows import ROWS, WITHOUT_ROW
+from tests.daemon.recovery.catch_up_operator import Operator
+from tests.daemon.recovery.catch_up_rows import NOT_ON_ETCD, TABLES, Row, Table
+from tests.daemon.recovery.catch_up_servers import OperatorWithServers
 from tests.support.clusters.etcd import etcd
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
 from tests.support.clusters.state_restore import (
@@ -40,84 +41,53 @@ _COMPARED = {
     "volumes": attrgetter("uuid", "node", "size_mib", "location.pool", "state"),
     "deleted_vms": attrgetter("vm.name", "expires_at_ms"),
     "old_disks": attrgetter("node", "paths"),
-    "images": attrgetter("sha256", "placing"),
+    "images": attrgetter("sha256", "placing", "metadata"),
+    "platforms": repr,
     "pools": attrgetter("id", "spec"),
     **dict.fromkeys(("networks", "security_groups", "device_classes", "policies", "quotas"), repr),
 }
 
 
-class Operator:
-    """Runs the commands of rows. `called` has the names of the RPCs that clients have called."""
+def record_calls(patch: pytest.MonkeyPatch) -> set[str]:
+    """Return a set that collects the RPCs which a node has answered, other than dry runs."""
+    called, unary, stream = set[str](), Pipeline.unary, Pipeline.stream
 
-    def __init__(self, cluster: OperatedCluster, patch: pytest.MonkeyPatch) -> None:
-        self.cluster, self.called, open_wire = cluster, set[str](), aio.open_wire
+    def record(call: Call, reply: Value) -> Value:
+        if not getattr(call.request, "dry_run", False):
+            called.add(call.method.name)
+        return reply
 
-        def recording(call: Any) -> Any:
-            def record(method: Any, *args: Any, **options: Any) -> Any:
-                self.called.add(method.name)
-                return call(method, *args, **options)
+    async def recording_unary(pipeline: Pipeline, call: Call) -> Value:
+        return record(call, await unary(pipeline, call))
 
-            return record
+    async def recording_stream(pipeline: Pipeline, call: Call) -> AsyncIterator[Value]:
+        async with aclosing(stream(pipeline, call)) as items:
+            async for item in items:
+                yield record(call, item)
 
-        def open_recording(*args: Any) -> Any:
-            wire = open_wire(*args)
-            wire.unary, wire.stream = recording(wire.unary), recording(wire.stream)
-            return wire
-
-        patch.setattr(aio, "open_wire", open_recording)
-
-    async def run(self, name: str, commands: str) -> None:
-        lines = commands.replace("@", name).replace("~", str(self.cluster.root)).split(";")
-        for line in filter(None, map(str.strip, lines)):
-            if line.startswith("!"):
-                method, argument = line[1:].split()
-                await getattr(self, method)(argument)
-            else:
-                await self.cluster.run(line)
-            await self.cluster.until(lambda: is_idle(self.cluster.state))
-
-    async def make_directory(self, path: str) -> None:
-        (self.cluster.root / path).mkdir()
-
-    async def replicate(self, name: str) -> None:
-        await self.cluster.replicate(name)
-
-    async def apply(self, name: str) -> None:
-        async with aio.AsyncClient(self.cluster["node1"].endpoint) as client:
-            await client.apply_vm(VmSpec(name=name, labels={"a": "b"}), update_mask=["labels"])
-
-    async def lose_volume(self, name: str) -> None:
-        self.cluster.files(name)[1].unlink()
-        await self.cluster.client.list_recovery_points(name)
-
-    async def fail_over(self, name: str) -> None:
-        node = self.cluster.vm(name).node
-        await self.cluster.lose(node)
-        await self.cluster.run(f"vm recover {name} --from {node} --host-is-off")
-        await self.cluster.bring_back(node)
-
-    async def return_to_old_disk(self, name: str) -> None:
-        await self.run(name, f"vm stop @ --force; vm recover @ --old-disk {self._old_disk(name)}")
-
-    async def delete_old_disk(self, name: str) -> None:
-        await self.cluster.run(f"vm old-disk delete {self._old_disk(name)} --data-lost --yes")
-
-    def _old_disk(self, name: str) -> str:
-        return next(key for key, old in self.cluster.state.old_disks.items() if old.name == name)
+    patch.setattr(Pipeline, "unary", recording_unary)
+    patch.setattr(Pipeline, "stream", recording_stream)
+    return called
 
 
-def is_idle(state: ClusterState) -> bool:
-    vms = state.vms.values()
-    disks = (disk for vm in vms for disk in disks_of(state, vm))
-    return not (
-        any(activities(state, vm) or not vm.settled or vm.detaching for vm in vms)
-        or any(
-            d.location.obsolete is not None or d.location.pool != d.requested_pool for d in disks
-        )
-        or any(old.awaited or old.deleting for old in state.old_disks.values())
-        or any(operation.leftovers for operation in state.operations.values())
-        or not all(volume.settled for volume in state.volumes.values())
-    )
+def required_calls(table: Table) -> set[str]:
+    """Return the RPCs that a table must call. `GUESTS` has those that no other table names."""
+    changing = {method.name for method in METHODS if method.effect is not Effect.READ}
+    named = {name for each in TABLES.values() for name in each.calls.split()}
+    return set(table.calls.split()) or changing - named
+
+
+def settings(state: ClusterState) -> dict[str, object]:
+    """Return what no data describes."""
+    return {
+        "placement_rules": state.placement_rules,
+        "image_rules": state.image_rules,
+        "notifications": set(state.notifications.targets),
+        **{
+            table: set(getattr(state, table))
+            for table in ("schedules", "offsite_copies", "bmcs", "cordons")
+        },
+    }
 
 
 def records(state: ClusterState) -> dict[tuple[str, str], object]:
@@ -139,13 +109,28 @@ async def running_guests(cluster: OperatedCluster) -> set[object]:
     return {
         (name, domain.name, domain.pid, domain.running_revision, domain.volumes)
         for name, host in cluster.hosts.items()
+        if host.daemon
         for domain in await host.backend.observe_all()
         if domain.state is DomainState.RUNNING
     }
 
 
-async def check_table(restore: RaftRestore, patch: pytest.MonkeyPatch) -> None:
-    cluster, operator = restore.cluster, Operator(restore.cluster, patch)
+async def outside_the_state(cluster: OperatedCluster) -> tuple[object, ...]:
+    backups = {backup.id for backup in await cluster.client.vm_backups(store="nas")}
+    return await running_guests(cluster), backups, await cluster.client.trash()
+
+
+def missing_image_replicas(cluster: OperatedCluster) -> list[tuple[str, str]]:
+    return [
+        (key, node)
+        for key, image in cluster.state.images.items()
+        for node in image.holders
+        if not any((cluster[node].data_dir / "images").rglob(image.sha256))
+    ]
+
+
+async def prepare(operator: Operator, rows: dict[str, Row]) -> None:
+    cluster = operator.cluster
     (cluster.root / "other.img").write_bytes(b"y" * 65536)
     (cluster.root / "policy").write_text(
         'forbid (principal, action == Action::"VmService/ExecInVm", resource);'
@@ -153,37 +138,64 @@ async def check_table(restore: RaftRestore, patch: pytest.MonkeyPatch) -> None:
     await cluster.add_hosts("node2", "node3")
     await cluster.add_shared_pool()
     await cluster.run("cluster retention --keep 1d")
-    for name, row in ROWS.items():
+    for name, row in rows.items():
         await cluster.add_vm(name, node=row.node)
         await operator.run(name, row.before)
-    purged = cluster.vm("recreated").uuid
-    await restore.save()
-    operator.called.clear()
-    for name, row in ROWS.items():
-        await operator.run(name, row.after)
-    called = set(operator.called)
-    expected, guests = records(cluster.state), await running_guests(cluster)
-    texts = write_texts(disk_files(cluster), "last write")
-
-    await restore.restore("node3", "node2")
-    plan = await cluster.run("cluster recovery resume")
-    assert "VM migrated has moved from node1 to node2" in plan
-    # No data tells of a purge, so the VM is back without disks, and its successor has the name.
-    (undecided,) = (await cluster.client.recovery_plan()).undecided
-    assert f"VM recreated-{purged[:8]} were lost, or deleted" in undecided
-    await cluster.run(f"vm delete recreated-{purged[:8]}")
-    assert records(cluster.state) == expected
-    assert await running_guests(cluster) == guests
-    assert list(map(read_text, disk_files(cluster))) == texts
-    changing = {method.name for method in METHODS if method.effect is not Effect.READ}
-    assert changing - called == set(" ".join(WITHOUT_ROW.values()).split())
 
 
-@pytest.mark.parametrize("method", [RaftRestore, RolledBackLogs])
+async def check_table(restore: RaftRestore, table: Table, patch: pytest.MonkeyPatch) -> None:
+    cluster, is_etcd = restore.cluster, isinstance(restore, EtcdRestore)
+    rows = {name: row for name, row in table.rows.items() if not (is_etcd and row.needs_raft)}
+    operator = OperatorWithServers(cluster, patch)
+    with operator.cleanup:
+        await prepare(operator, rows)
+        await restore.save()
+        saved, called = settings(cluster.state), record_calls(patch)
+        for name, row in rows.items():
+            await operator.run(name, row.after)
+        missing = required_calls(table) - called - set(NOT_ON_ETCD if is_etcd else ())
+        assert not missing, "add a row to catch_up_rows.py"
+        lost, outside = cluster.state, await outside_the_state(cluster)
+        assert {key for key in saved if settings(lost)[key] != saved[key]} == {*table.reset.split()}
+        texts = write_texts(disk_files(cluster), "last write")
+
+        await restore.restore(*sorted({*lost.members} - {"node1"}, reverse=True))
+        await cluster.run("cluster recovery resume")
+        for name, row in rows.items():
+            await operator.run(name, row.repeat)
+        state, plan = cluster.state, await cluster.client.recovery_plan()
+        assert (plan.undecided, plan.awaited_nodes, plan.awaited_pools) == ((), (), ())
+        assert len(state.history_gaps) == 1, "the restore was reported twice"
+        assert records(state) == records(lost)
+        assert list(map(read_text, disk_files(cluster))) == texts
+        assert await outside_the_state(cluster) == outside
+        assert settings(state) == saved and state.maintenance_lock is None
+        assert state.ha_disarmed == any(vm.spec.ha == "restart" for vm in state.vms.values())
+        assert all(token.revoked for token in state.tokens.values())
+        assert not {*state.enrolments} & {*lost.enrolments}
+        await cluster.until(lambda: not missing_image_replicas(cluster))
+
+
+@pytest.mark.parametrize(
+    ("method", "table"),
+    [
+        (RaftRestore, "guests"),
+        (RolledBackLogs, "guests"),
+        (RaftRestore, "resources"),
+    ],
+)
 async def test_last_write_is_in_use(
-    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, method: type[RaftRestore]
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, method: type[RaftRestore], table: str
 ) -> None:
-    await check_table(method(cluster), monkeypatch)
+    await check_table(method(cluster), TABLES[table], monkeypatch)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("table", ["operations", "members", "servers"])
+async def test_last_write_is_in_use_in_real_time(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, table: str
+) -> None:
+    await check_table(RaftRestore(cluster), TABLES[table], monkeypatch)
 
 
 @pytest.fixture
@@ -198,10 +210,11 @@ async def on_etcd(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> AsyncItera
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("table", TABLES)
 async def test_last_write_is_in_use_with_etcd(
-    on_etcd: EtcdRestore, monkeypatch: pytest.MonkeyPatch
+    on_etcd: EtcdRestore, monkeypatch: pytest.MonkeyPatch, table: str
 ) -> None:
-    await check_table(on_etcd, monkeypatch)
+    await check_table(on_etcd, TABLES[table], monkeypatch)
 
 
 @pytest.mark.long

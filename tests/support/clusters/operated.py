@@ -8,8 +8,8 @@ import json
 import re
 import shlex
 import shutil
-from collections.abc import Callable
-from contextlib import redirect_stderr, redirect_stdout
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
 from uuid import uuid4
 
@@ -215,6 +215,16 @@ class OperatedCluster:
         await self[name].start()
         await self._until_reachable(name)
 
+    @asynccontextmanager
+    async def without_quorum(self) -> AsyncIterator[None]:
+        """Leave node1 without a quorum. The cluster needs other voters."""
+        voters = [self[member.name] for member in self.state.voters() if member.name != "node1"]
+        for host in voters:
+            await host.stop()
+        yield
+        for host in voters:
+            await host.start()
+
     async def _until_reachable(self, name: str) -> None:
         await self.until(
             lambda: name in self.state.rooms and not unreachable_since(self.state, name)
@@ -315,5 +325,6 @@ def write_texts(files: list[Path], text: str) -> list[str]:
 def read_text(path: Path | str) -> str:
     """Return the text that was last written to a fake disk, or ''."""
     # The text is not always at offset 0: an adopted disk contains its source's whole file.
-    texts = re.findall(rb"<<([\w -]+)>>", content.DiskContent(path).read(0, 1 << 20))
-    return texts[-1].decode() if texts else ""
+    data = content.DiskContent(path).read(0, 1 << 20)
+    texts = re.findall(rb"<<([\w -]+)>>", data)
+    return texts[0 if data.startswith(b"<<") else -1].decode() if texts else ""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -114,14 +116,24 @@ class EtcdCluster(OperatedCluster):
         host.settings["consensus.etcd.endpoints"] = self.server.endpoints
         return host
 
+    @asynccontextmanager
+    async def without_quorum(self) -> AsyncIterator[None]:
+        await asyncio.to_thread(self.server.kill)
+        yield
+        await asyncio.to_thread(self.server.start)
+
     async def add_hosts(self, *names: str, role: MemberRole = MemberRole.VOTER) -> None:
         for name in names:
-            host = self.hosts[name] = self._new_host(name)
-            (token := host.root / "token").touch(mode=0o600)
-            token.write_text((await self.client.create_enrolment(role=role))[0])
-            host.settings["cluster.join"] = [self["node1"].daemon.addresses["https"]]
-            host.settings["cluster.join_token_file"] = str(token)
-            await self.bring_back(name)
+            self.hosts[name] = self._new_host(name)
+            await self.join(name, role)
+
+    async def join(self, name: str, role: MemberRole = MemberRole.VOTER) -> None:
+        host = self[name]
+        (token := host.root / "token").touch(mode=0o600)
+        token.write_text((await self.client.create_enrolment(role=role))[0])
+        host.settings["cluster.join"] = [self["node1"].daemon.addresses["https"]]
+        host.settings["cluster.join_token_file"] = str(token)
+        await self.bring_back(name)
 
 
 class EtcdRestore(RolledBackLogs):
@@ -140,3 +152,12 @@ class EtcdRestore(RolledBackLogs):
         server.ctl("endpoint", "health")
         for host in self.cluster.hosts.values():
             (host.data_dir / REQUEST_FILE).touch()
+
+    async def _rejoin(self, name: str) -> None:
+        if name in self.cluster.state.members:
+            await self.cluster.bring_back(name)
+            return
+        data_dir = self.cluster[name].data_dir  # The host has joined after the snapshot.
+        for directory in ("etcd", "pki"):
+            shutil.rmtree(data_dir / directory)
+        await self.cluster.join(name)
