@@ -57,7 +57,8 @@ class OperatorWithServers(Operator):
         async with web_server(file(image := b"2" * 65536)) as server:
             options = f"--name {name} --version 2 --sha256 {sha256(image).hexdigest()}"
             await self.cluster.run(f"image import {server.url()} {options}")
-        await self.client.apply_image("tiny", "1", metadata={"os": "none"})
+        digest = self.cluster.state.images["tiny:1"].sha256
+        await self.client.apply_image("tiny", "1", sha256=digest, metadata={"os": "none"})
 
     async def make_file_system(self, name: str) -> None:
         image = ext4(self.cluster.root, size_mib=1)
