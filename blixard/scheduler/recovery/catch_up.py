@@ -96,7 +96,7 @@ def _corrects(finding: Finding, origin: RecordOrigin, vm: VmRecord, current: VmR
     has_work = any(place.target is not None or place.obsolete is not None for place in locations)
     has_work |= bool(vm.moving or vm.restoring or vm.clone_of or vm.recovering)
     has_work |= awaits_rebuilt_root(vm)
-    has_lost_work = has_work and current.unexamined is True and not current.deleting
+    has_lost_work = has_work and current.unexamined is True
     return bool(origin.change) or has_lost_work
 
 

@@ -157,6 +157,13 @@ def test_end_of_a_rebuild_is_described_so_that_no_blank_disk_hides_a_loss() -> N
     assert Recovery().plan("n1", replace(finished, path="")) is None
 
 
+def test_deletion_in_the_state_backup_does_not_skip_an_unfinished_restore() -> None:
+    recovery, restoring = Recovery(), Restoring("id", "", "")
+    recovery.state = vm_table.put(recovery.state, replace(recovery.db, deleting=True))
+    recovery.scan("n1", disks("n1", 5, restoring=restoring))
+    assert recovery.db.restoring == restoring
+
+
 def test_described_requests_do_not_disturb_a_running_guest() -> None:
     recovery = Recovery(old_disks={"old": OldDiskRecord("old", DB.uuid, "db", "n2", 0)})
     returned = disks("n2", 20, power_generation=7, action=PowerAction.REVERT, report=VmReport())
