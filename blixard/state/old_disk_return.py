@@ -13,6 +13,7 @@ from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
+from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord, ReturnToOldDisk
 from blixard.model.volume import MIB
@@ -234,6 +235,7 @@ def return_from_removed_node(state: ClusterState, node: str) -> ClusterState:
             if old_disk.vm == vm.uuid and old_disk.node != node and not vm.deleting
             if not (old_disk.data_lost or _content_blocker(state, vm, old_disk))
             if not old_disk.is_root_only  # Only a caller may undo a rebuild.
+            if old_disk.owner == vm.owner or state.level < OWNERSHIP_LEVEL
         ]
         if candidates:
             # This order is part of a replicated rule, so it must not change with `rank_points`.

@@ -14,6 +14,7 @@ from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.records import Restoring
+from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.scheduler.replication.old_disk_return import ReturnPlan, plan_return, return_advice
@@ -21,7 +22,7 @@ from blixard.services.authz.actions import command_actions
 from blixard.services.validation.version_gate import check_levels
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
-from blixard.state.old_disk_return import return_blocker
+from blixard.state.old_disk_return import return_blocker, return_from_removed_node
 from blixard.state.replication.old_disks import newest_old_disk
 from blixard.state.tables import vms as vm_table
 from tests.state.migration.test_operations import VM, told
@@ -156,3 +157,13 @@ def test_return_cancels_only_a_postponed_deletion(stranded: ClusterState) -> Non
     assert not return_blocker(at_risk, vm, old, host_is_off=True)
     for current, deleted in ((healthy, old), (at_risk, replace(old, data_lost=True))):
         assert "is being deleted" in return_blocker(current, vm, deleted, host_is_off=True)
+
+
+def test_removal_of_a_node_gives_no_vm_the_old_disk_of_its_former_tenant(
+    stranded: ClusterState,
+) -> None:
+    transferred = with_old_disk(stranded, tenant="former")
+    for level, node in ((OWNERSHIP_LEVEL - 1, "n1"), (OWNERSHIP_LEVEL, "n3")):
+        assert (
+            return_from_removed_node(replace(transferred, level=level), "n3").vms[VM].node == node
+        )
