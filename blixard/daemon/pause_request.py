@@ -14,6 +14,7 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.daemon.data_directory import REQUEST_FILE
 from blixard.daemon.host.node_report import retry_until_committed
 from blixard.daemon.node import Node
 from blixard.fileio.sync import sync_directory
@@ -25,8 +26,6 @@ from blixard.model.restore_pause import (
     PrepareRestoredState,
     SetRestorePause,
 )
-
-REQUEST_FILE = "state-restored"
 
 
 async def pause_if_requested(node: Node, cleanup: AsyncExitStack) -> None:

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.client import Client
-from blixard.daemon.pause_request import REQUEST_FILE
+from blixard.daemon.data_directory import REQUEST_FILE
 from blixard.model.errors import BlixardError
 from tests.collection.modules.conftest import result_of
 from tests.conftest import Daemons

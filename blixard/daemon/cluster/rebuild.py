@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.config.settings import Settings
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.daemon.cluster.force_new_cluster import PreparedRecovery, prepare_without_log
-from blixard.daemon.joining.staging import pki_directory
+from blixard.daemon.data_directory import pki_directory
 from blixard.hypervisor.host import description_files
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code

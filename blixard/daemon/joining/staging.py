@@ -21,6 +21,7 @@ from blixard.consensus.etcd.directory import create as create_on_etcd
 from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.daemon.cluster.witness import WITNESS_FILE
+from blixard.daemon.data_directory import COMMITTED_JOIN
 from blixard.daemon.joining import attempt
 from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.fileio.sync import sync_directory
@@ -36,7 +37,6 @@ from blixard.security.pki import NODE_FILE, node_file
 from blixard.security.secretbox import KEY_FILE
 
 _STAGED_DIR = "member"
-_COMMITTED_DIR = "entering"
 _AUDIT_DIR = "audit"
 _OLD_CLUSTER_FILE = "from"
 _SINGLE_NODE_MARKER = "alone"
@@ -109,7 +109,7 @@ def commit(data_dir: Path) -> None:
 
     :raises OSError: if the commit fails.
     """
-    (data_dir / attempt.DIRECTORY / _STAGED_DIR).rename(data_dir / _COMMITTED_DIR)
+    (data_dir / attempt.DIRECTORY / _STAGED_DIR).rename(data_dir / COMMITTED_JOIN)
     sync_directory(data_dir)
 
 
@@ -119,7 +119,7 @@ def complete(data_dir: Path) -> bool:
     :returns: whether there was anything to do.
     :raises OSError: on failure; the call can be repeated.
     """
-    entering = data_dir / _COMMITTED_DIR
+    entering = data_dir / COMMITTED_JOIN
     if (data_dir / attempt.DIRECTORY / _STAGED_DIR / _SINGLE_NODE_MARKER).exists():
         # A request to leave the cluster was acknowledged, but the daemon died before it committed
         # the switch. Commit it now.
@@ -150,13 +150,7 @@ def complete(data_dir: Path) -> bool:
 
 def is_committed(data_dir: Path) -> bool:
     """Return whether a switch awaits `complete`. Blocking."""
-    return (data_dir / _COMMITTED_DIR).exists()
-
-
-def pki_directory(data_dir: Path) -> Path:
-    """Return the directory with the node's keys, even during an interrupted switch. Blocking."""
-    committed = data_dir / _COMMITTED_DIR / "pki"
-    return committed if committed.exists() else data_dir / "pki"
+    return (data_dir / COMMITTED_JOIN).exists()
 
 
 def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:

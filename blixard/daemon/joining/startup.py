@@ -12,8 +12,8 @@ from blixard.aiokit.blocking import in_thread
 from blixard.config.settings import Settings
 from blixard.config.text_files import read_text
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
+from blixard.daemon.data_directory import REQUEST_FILE
 from blixard.daemon.joining import staging
-from blixard.daemon.pause_request import REQUEST_FILE
 from blixard.model.errors import BlixardError, Code
 from blixard.security import enrolment
 

@@ -9,7 +9,7 @@ import pytest
 
 from blixard.daemon.cluster.force_new_cluster import prepare_from_backup, prepare_from_log
 from blixard.daemon.cluster.timekeeping import unix_ms
-from blixard.daemon.pause_request import REQUEST_FILE
+from blixard.daemon.data_directory import REQUEST_FILE
 from blixard.model.replicated.descriptions import Description, decode
 from blixard.state.descriptions.history import is_in_history
 from tests.support.clusters.operated import OperatedCluster

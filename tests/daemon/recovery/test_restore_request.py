@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.daemon.pause_request import REQUEST_FILE
+from blixard.daemon.data_directory import REQUEST_FILE
 from tests.support.clusters.operated import OperatedCluster
 
 

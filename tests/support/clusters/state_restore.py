@@ -12,8 +12,8 @@ import pytest
 
 from blixard.daemon.cluster.force_new_cluster import prepare_from_backup
 from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.data_directory import REQUEST_FILE
 from blixard.daemon.joining.rejoin import rejoin
-from blixard.daemon.pause_request import REQUEST_FILE
 from blixard.model.replicated.members import MemberRole
 from blixard.state.cluster import ClusterState
 from tests.support.clusters.etcd import Etcd
