@@ -14,7 +14,7 @@ and all digests are keyed (`blixard.backups.cipher`).
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 import zstandard
@@ -66,9 +66,10 @@ def is_full(chunk_bytes: int, chunk_count: int) -> bool:
 def encode_chunks(chunks: Mapping[bytes, memoryview], cipher: Cipher) -> dict[bytes, StoredChunk]:
     """Compress and encrypt chunks, which are keyed by their digests."""
     compress, encoded = zstandard.ZstdCompressor(level=_ZSTD_LEVEL).compress, {}
-    for digest, chunk in chunks.items():
+    frames = list(map(compress, chunks.values()))  # a separate pass, as in `decode_chunks`
+    for (digest, chunk), frame in zip(chunks.items(), frames, strict=True):
         # The view forces a copy. The compressor's result keeps the memory of a whole chunk.
-        compressed = memoryview(compress(chunk))
+        compressed = memoryview(frame)
         is_worth_compressing = len(compressed) < len(chunk) - len(chunk) // 32
         stored = cipher.encrypt(compressed if is_worth_compressing else chunk, digest)
         encoded[digest] = StoredChunk(stored, is_worth_compressing)
@@ -129,19 +130,20 @@ def table_entries(table: bytes, cipher: Cipher) -> list[PackEntry]:
 
 
 def decode_chunks(
-    entries: Iterable[tuple[bytes, int, int, int]], chunks: Iterable[Buffer], cipher: Cipher
+    entries: Sequence[tuple[bytes, int, int, int]], chunks: Iterable[Buffer], cipher: Cipher
 ) -> list[bytes]:
     """Decrypt and decompress each chunk, and verify its digest. A damaged chunk becomes b''."""
-    decompress, decoded = zstandard.ZstdDecompressor().decompress, []
-    for (digest, _, _, is_compressed), stored in zip(entries, chunks, strict=True):
-        chunk = cipher.decrypt(stored, digest)
+    # One pass for each step keeps its code in the CPU's caches, and so holds the GIL for less time.
+    digests, decompressor = [entry[0] for entry in entries], zstandard.ZstdDecompressor()
+    plain = list(map(cipher.decrypt, chunks, digests))
+    for index, (_, _, _, is_compressed) in enumerate(entries):
         if is_compressed:
             try:
                 # Check the size in the frame header first. The decompressor allocates that many
                 # bytes, so a corrupt header could exhaust the memory.
-                fits = 0 < zstandard.frame_content_size(chunk) <= CHUNK_BYTES
-                chunk = decompress(chunk) if fits else b""
+                fits = 0 < zstandard.frame_content_size(plain[index]) <= CHUNK_BYTES
+                plain[index] = decompressor.decompress(plain[index]) if fits else b""
             except zstandard.ZstdError:
-                chunk = b""
-        decoded.append(chunk if cipher.digest(chunk) == digest else b"")
-    return decoded
+                plain[index] = b""
+    pairs = zip(plain, digests, strict=True)
+    return [chunk if cipher.digest(chunk) == digest else b"" for chunk, digest in pairs]
