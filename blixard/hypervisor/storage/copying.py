@@ -86,7 +86,11 @@ async def keep_going(_done_bytes: int, _total_bytes: int) -> bool:
 
 
 async def copy_content(
-    reader: DiskReader, writer: DiskWriter, on_progress: ProgressCallback, *, base_bytes: int = 0
+    reader: DiskReader,
+    writer: DiskWriter | NbdClient,
+    on_progress: ProgressCallback,
+    *,
+    base_bytes: int = 0,
 ) -> bool:
     """Copy a reader's extents to a new disk. Return False if `on_progress` cancels.
 

@@ -25,9 +25,9 @@ from blixard.backups.raw_file import RawFile
 from blixard.backups.reading import ContentReader, Run
 from blixard.backups.store_handle import StoreHandle
 from blixard.backups.transfer import Checkpoint, Transfer, open_reader
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
-from blixard.hypervisor.disks.qemu_img import open_read_only
 from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import file_errors, fsync_path
@@ -190,7 +190,8 @@ class RestoreWriter:
         self._total_bytes += self._staged_image_bytes
         await self._download_image(stage)
         with file_errors(f"reading {stage.image_file}"):
-            async with open_read_only(str(stage.image_file)) as fd:
+            fd = await in_thread(partial(os.open, stage.image_file, os.O_RDONLY), undo=os.close)
+            with closing_fd(fd):
                 return await images.import_fd(
                     fd, declared_format=image.format.value, expected_sha256=image.sha256
                 )

@@ -93,6 +93,7 @@ EXEMPT = {
         hypervisor/fake/content:truncate_torn_record,truncate_after_empty_record
         replication/pieces:add replication/store:load,promote
         services/backup/restore_files:_download_image,write_root_as_volume
+        services/backup/restore_image:restore_image
         services/importing/extra_disks:_remove_files services/importing/spool:_write
         services/staging/restore_staging:commit,keep_only_volumes,_discard
     """,
