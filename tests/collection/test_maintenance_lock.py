@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils import _maintenance_lock
+from ansible_collections.blixard.core.plugins.plugin_utils import _heartbeat
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, error, reply
 from blixard.client.aio import AsyncClient
 from blixard.model.replicated.members import MemberRole
@@ -130,6 +131,21 @@ def test_outage_during_another_owners_maintenance_permits_no_repair(
     api.script(_maintenance_lock.ACQUIRE, error("deadline_exceeded", "no quorum", status=504))
     task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "skip_if": ["no_quorum"]}
     assert "no quorum" in result_of("maintenance_lock", fails=True, **task)["msg"]
+
+
+def test_failed_release_warns(api: ApiServer, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_maintenance_lock, "ELECTION_SECONDS", 0)
+    api.script(_maintenance_lock.MEMBERS, error("deadline_exceeded", "no quorum", status=504))
+    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "skip_if": ["no_quorum"]}
+    result = result_of("maintenance_lock", state="released", **task)
+    assert "may still be held" in result["msg"]
+    assert "`blixard node lock release alice`" in result["warnings"][0]
+
+
+def test_unanswered_renewals_halve_the_rate() -> None:
+    assert _heartbeat.is_due(10, interval=10, running=0)
+    assert not _heartbeat.is_due(19, interval=10, running=1)
+    assert _heartbeat.is_due(20, interval=10, running=3)
 
 
 def test_only_a_late_renewal_proves_a_live_owner() -> None:

@@ -49,9 +49,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
                     # An outage during another owner's maintenance is no reason to go ahead.
                     skip_if = () if rival.lock else params["skip_if"]
                     if "no_daemon" in skip_if and _daemon_is_stopped(client):
-                        return _without_lock("the daemon is not running")
+                        return _skipped(params, "the daemon is not running")
                     if "no_quorum" in skip_if and now - blocked_since >= ELECTION_SECONDS:
-                        return _without_lock("the node reaches no quorum")
+                        return _skipped(params, "the node reaches no quorum")
                     keeps_waiting = keeps_waiting or "no_quorum" in skip_if
                 elif error.reason != QUORUM_NEEDS_NODE:
                     raise
@@ -162,6 +162,14 @@ def _result(before: dict | None, after: dict | None, check_mode: bool) -> dict:
 
     result = change_result("maintenance lock", settings(before), settings(after), check_mode)
     return dict(result, lock=after, acquired=False)
+
+
+def _skipped(params: dict, cause: str) -> dict:
+    if params["state"] != "released":
+        return _without_lock(cause)
+    message = f"the maintenance lock may still be held, because {cause}"
+    advice = f"If `blixard node lock show` lists the lock, run `blixard node lock release {params['owner']}`"
+    return dict(_without_lock(cause), msg=message, warnings=[f"{message}. {advice}"])
 
 
 def _without_lock(cause: str) -> dict:

@@ -45,6 +45,14 @@ def start(name: str, interval: float, beat: Callable[[], bool]) -> None:
     _fork(lambda: _repeat(beat, interval, is_wanted))
 
 
+def is_due(elapsed: float, interval: float, running: int) -> bool:
+    """Halve the rate while a beat is unanswered, because further beats slow an overloaded host down.
+
+    A longer pause could miss the time that a rival allows for a late renewal of the maintenance lock.
+    """
+    return running < CONCURRENT_BEATS_MAX and elapsed >= interval * (2 if running else 1)
+
+
 def _fork(function: Callable[[], int]) -> int:
     """Run a function in a new session, and return the process ID. The child never returns into Ansible."""
     pid = os.fork()
@@ -59,16 +67,16 @@ def _fork(function: Callable[[], int]) -> int:
 
 
 def _repeat(beat: Callable[[], bool], interval: float, is_wanted: Callable[[], bool]) -> int:
-    """Run each beat in its own process, so that a connection that hangs does not delay the next beat."""
+    """Run each beat in its own process, so that a connection that hangs does not prevent the next beat."""
     _detach()
     deadlines: dict[int, float] = {}
-    due = time.monotonic() + interval
+    last_start = time.monotonic()
     try:
         while is_wanted():
             now = time.monotonic()
-            if now >= due and len(deadlines) < CONCURRENT_BEATS_MAX:
+            if is_due(now - last_start, interval, len(deadlines)):
                 deadlines[_fork(lambda: 0 if beat() else _STOP)] = now + BEAT_TIMEOUT_SECONDS
-                due = now + interval
+                last_start = now
             time.sleep(POLL_SECONDS)
             for pid, deadline in list(deadlines.items()):
                 ended, status = os.waitpid(pid, os.WNOHANG)
