@@ -44,6 +44,11 @@ def survey(interfaces: str = STATIC, **fields: object) -> Json:
     }
 
 
+def with_route(**settings: str) -> Json:
+    """Return the bridge with a passed-through route."""
+    return {**BRIDGE, "networkd": {"network": {"Route": {"Gateway": "192.0.2.1", **settings}}}}
+
+
 def change(host: Json, *devices: Json) -> Any:
     result = plan(host, list(devices))
     assert not result["refusal"]

@@ -7,7 +7,15 @@ import pytest
 from ansible_collections.blixard.core.roles.host_network.files import (
     blixard_host_network_state as ip_state,
 )
-from tests.collection.plugins.host_surveys import BRIDGE, Json, bridged_host, change, survey
+from tests.collection.plugins.host_surveys import (
+    BRIDGE,
+    PREFIX,
+    Json,
+    bridged_host,
+    change,
+    survey,
+    with_route,
+)
 
 
 def address(cidr: str, **fields: object) -> Json:
@@ -97,3 +105,24 @@ def test_only_the_roles_own_configuration_is_removed() -> None:
         "address add 192.0.2.7/32 dev br0",
         "-4 route append 10.0.0.0/8 via 192.0.2.1 dev br0 protocol bird table main",
     ]
+
+
+def test_passed_route_must_appear() -> None:
+    planned = change(survey(), with_route(Destination="10.0.0.0/8"))
+    assert ip_state.missing_routes(state("br0", DEFAULT), planned) == ["10.0.0.0/8 via 192.0.2.1"]
+    assert not ip_state.missing_routes(state("br0", route("10.0.0.0/8", "192.0.2.1")), planned)
+
+
+def test_only_ignored_lines_of_the_inventory_count() -> None:
+    planned, path = change(survey(), with_route(Metrik="5")), f"{PREFIX}br0.network"
+    line = planned["files"][path].splitlines().index("Metrik=5") + 1
+    ignored = [
+        f"{path}:{line}: Unknown key 'Metrik' in section [Route], ignoring.",
+        f"{path}: Invalid route family. Ignoring [Route] section from line {line - 2}.",
+    ]
+    harmless = [
+        f"{path}:9: Unknown key 'UseDomains' in section [Network], ignoring.",
+        f"{path}:{line}: DHCP=both is deprecated, please use DHCP=yes instead.",
+        ignored[0].replace("00-blixard-", ""),
+    ]
+    assert ip_state.ignored_settings("\n".join(harmless + ignored), planned) == ignored

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+import yaml
 
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_plan import plan
 from tests.collection.plugins.host_surveys import (
@@ -18,6 +19,7 @@ from tests.collection.plugins.host_surveys import (
     change,
     link,
     survey,
+    with_route,
 )
 
 STATIC6 = STATIC + "iface eno1 inet6 static\naddress 2001:db8::11/64\n"
@@ -72,6 +74,7 @@ def converted(host: Json, *devices: Json) -> dict[str, str]:
         ("gateway fe80::1\nautoconf 0", "IPv6AcceptRA=no"),
         ("", "IPv6AcceptRA=yes"),
         ("", "UseAutonomousPrefix=no"),
+        ("up ip route add default via 192.0.2.1 table 100", "GatewayOnLink=yes Table=100"),
         ("dad-attempts 0", "IPv6DuplicateAddressDetection=0"),
     ],
 )
@@ -199,3 +202,76 @@ def test_refusal_lists_all_obstacles() -> None:
     for text in ("(/root/firewall)", "wpa-ssid", "192.0.2.7/24", "eno1.5", "blixard_networks"):
         assert text in refusal
     assert refusal.count("\n- ") == 4
+
+
+def test_refusal_names_each_line_and_its_replacement() -> None:
+    advice = {
+        "ip -6 rule add from 2001:db8::11 table 100": "RoutingPolicyRule",
+        "ip route add 10.0.0.0/8 via 192.0.2.1 advmss 1300": "`advmss`",
+        "ip route add 10.0.0.0/8 via 192.0.2.1 table storage": "the table's number",
+        "ip addr add 10.0.0.1/8 dev eno2": "networkd.network.Address",
+        "iptables -A INPUT": "firewall service",
+    }
+    text = STATIC + "mtu \\\n1500\n" + "".join(f"up {command}\n" for command in advice)
+    obstacles = plan(survey(text), [BRIDGE])["refusal"].split("\n- ")[1:]
+    for number, (obstacle, expected) in enumerate(zip(obstacles, advice.values(), strict=True), 7):
+        assert obstacle.startswith(f"{INTERFACES}:{number}: ")
+        assert expected in obstacle
+
+
+def test_address_command_is_converted() -> None:
+    lines = "up ip addr add 192.0.2.7/24 dev eno1\ndown ip addr del 192.0.2.7/24 dev eno1"
+    host = survey(STATIC + lines)
+    host["links"][0]["addr_info"].append({**ADDRESS, "local": "192.0.2.7"})
+    assert "Address=192.0.2.7/24" in converted(host, BRIDGE)["br0.network"]
+
+
+def test_following_the_advice_removes_nothing() -> None:
+    host = ifupdown_host(STATIC6 + "gateway fe80::1\nup ip route add 10.1.0.0/16 via 192.0.2.1")
+    assert "2001:db8::11/64" in plan(host, [{**BRIDGE, "addresses": "192.0.2.7/24"}])["refusal"]
+    host["links"][0]["addr_info"].append({**ADDRESS, "local": "192.0.2.7"})
+    host["routes"].append({"dst": "10.2.0.0/16", "gateway": "192.0.2.3", "dev": "eno1"})
+    addresses, route = map(yaml.safe_load, plan(host, [BRIDGE])["refusal"].split("`")[1::2])
+    assert change(host, with_route(**route) | addresses)["removals"] == []
+
+
+ADDRESS6_TEXT, ROUTE_TEXT = "address 2001:db8::11/64", "route to 10.1.0.0/16 via 192.0.2.1"
+
+
+@pytest.mark.parametrize(
+    ("options", "removed"),
+    [
+        ({"addresses": "192.0.2.11/24"}, [ADDRESS6_TEXT]),
+        ({"ipv6": False}, [ADDRESS6_TEXT, "route to ::/0 via fe80::1"]),
+        ({"gateway": "192.0.2.3"}, ["route to 0.0.0.0/0 via 192.0.2.1"]),
+        ({"routes": [{"to": "10.2.0.0/16"}]}, [ROUTE_TEXT]),
+        ({"routes": []}, ["route to 0.0.0.0/0 via 192.0.2.3 in table 7", ROUTE_TEXT]),
+    ],
+)
+def test_plan_names_what_an_option_removes(options: Json, removed: list[str]) -> None:
+    lines = """gateway fe80::1
+up ip route add 10.1.0.0/16 via 192.0.2.1
+up ip route add default via 192.0.2.3 table 7"""
+    planned = change(ifupdown_host(STATIC6 + lines), BRIDGE | options)
+    assert planned["removals"] == [f"the {text}" for text in removed]
+
+
+def test_netplan_host_with_a_gateway_outside_its_subnet() -> None:
+    """Hetzner configures its dedicated servers in this way."""
+    host = netplan_host("""LinkLocalAddressing=ipv6
+Address=192.0.2.11/32\nAddress=2001:db8::11/64\nDNS=198.51.100.53\nDNS=2001:db8:f::53
+[Route]\nDestination=0.0.0.0/0\nGateway=192.0.2.1\nGatewayOnLink=true
+[Route]\nDestination=::/0\nGateway=fe80::1""")
+    gateways = ["192.0.2.1", "fe80::1"]
+    host["links"][0]["addr_info"] = [{**ADDRESS, "prefixlen": 32}, ADDRESS6]
+    host["routes"] = [{"dst": "default", "gateway": via, "dev": "eno1"} for via in gateways]
+    files, planned = converted(host, BRIDGE), change(host, BRIDGE)
+    assert files["br0.network"].endswith(
+        "[Address] Address=192.0.2.11/32 [Address] Address=2001:db8::11/64 "
+        "[Route] Destination=0.0.0.0/0 Gateway=192.0.2.1 GatewayOnLink=yes "
+        "[Route] Destination=::/0 Gateway=fe80::1 GatewayOnLink=yes"
+    )
+    assert "LinkLocalAddressing=ipv6" in files["br0.network"]
+    assert "DNS=198.51.100.53 DNS=2001:db8:f::53" in files["br0.network"]
+    assert "MACAddress=52:54:00:00:00:01" in files["br0.netdev"]
+    assert (planned["gateways"], planned["may_lose"]) == (gateways, [])

@@ -18,6 +18,7 @@ from tests.collection.plugins.host_surveys import (
     change,
     link,
     survey,
+    with_route,
 )
 
 
@@ -118,6 +119,8 @@ def test_bridge_with_a_guest_is_never_deleted() -> None:
         ([{**BRIDGE, "networkd": {"netdev": {"Bridge": {"STP": True}}}}], "the role sets STP"),
         ([{**BRIDGE, "networkd": {"network": {"Network": {"NTP": "a\nb"}}}}], "one line"),
         ([{**BOND, "primary": "eno2"}], "needs the mode active-backup"),
+        ([with_route(Destination="10.0.0.0/33")], "10.0.0.0/33"),
+        ([with_route(Destinaton="10.0.0.0/8")], "no key Destinaton"),
         ([BRIDGE, BRIDGE], "listed twice"),
         ([BRIDGE, BOND], "eno1 is a port of both"),
         ([{**BRIDGE, "ports": ["bond0"]}, {**BOND, "dhcp": True}], "move its IP settings to br0"),

@@ -2,6 +2,7 @@
 minor_changes:
   - host_network role - convert netplan and the files of hosting providers and cloud-init, and list all obstacles.
   - host_network role - add the type ``nic``, and the options ``primary``, ``ipv6`` and ``networkd``.
+  - host_network role - show the addresses and routes that a change removes.
   - node role - skip the setup of an unchanged host, and exempt Blixard's services from needrestart.
   - brief callback - show tasks whose condition is false only with ``-v``, and hide expected errors of commands.
 bugfixes:

@@ -41,8 +41,12 @@ def _routes(inherited: IpConfig, config: IpConfig, device: Device) -> tuple[Rout
     # A gateway stays unless the inventory names another of its family, or removes that family's addresses.
     replaced = {family(route.to) for route in device.gateway or ()}
     replaced |= set(map(family, inherited.addresses)) - set(map(family, config.addresses))
+    if device.gateway is None and config.addresses:
+        replaced.discard(6)  # an IPv6 gateway also serves link-local and autoconfigured addresses
 
     def stays(route: Route) -> bool:
+        if route.table:  # the options cannot list such a route
+            return device.routes != ()
         if any(route.path == other.path for other in listed):
             return True  # with its metric
         if route.is_default:
@@ -50,7 +54,7 @@ def _routes(inherited: IpConfig, config: IpConfig, device: Device) -> tuple[Rout
         return device.routes is None
 
     kept = set(filter(stays, inherited.routes))
-    paths = {route.path for route in kept}
+    paths = {route.path for route in kept if not route.table}
     return tuple(sorted(kept.union(route for route in listed if route.path not in paths)))
 
 

@@ -18,6 +18,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model i
     Route,
     Setting,
     family,
+    format_value,
 )
 
 NO_AUTOCONF = Setting("IPv6AcceptRA", "UseAutonomousPrefix", "no")
@@ -29,6 +30,12 @@ _PRIVACY_EXTENSIONS = {1: "prefer-public", 2: "yes"}
 def _is_dynamic(address: dict) -> bool:
     # If a router advertises a prefix without an end, only these two flags mark the autoconfigured address.
     return bool(address.get("dynamic") or (address.get("mngtmpaddr") and address.get("noprefixroute")))
+
+
+def address_options(config: IpConfig, *further: str) -> str:
+    """Return the inventory's options for a configuration with further addresses. A partial list would remove the rest."""
+    addresses = ", ".join(f"'{address}'" for address in dict.fromkeys((*config.addresses, *further)))
+    return f"`addresses: [{addresses}]{', dhcp: true' if config.dhcp else ''}`"
 
 
 class Host:
@@ -203,16 +210,23 @@ class Host:
         if self.dhcp_client(name).get("pids") and not config.dhcp:
             self.obstacles.append(f"a DHCP client runs on {name}, but no configuration file starts it: stop the client")
 
-    def check_explained(self, name: str, configs: list[IpConfig]) -> None:
+    def check_explained(self, name: str, configs: list[IpConfig], successor: str, planned: IpConfig) -> None:
         """Refuse addresses and static routes that neither a file nor the inventory has.
 
         The program or hook that has added them would not follow them to another device.
+        `planned` is the configuration of `successor`, the device that takes over from `name`.
         """
-        remedy = "add it to blixard_host_network, or remove it and point the program that adds it to the new device"
+
+        def refuse(subject: str, remedy: str) -> None:
+            self.obstacles.append(
+                f"{name} has {subject}, which is in no configuration file, or in a line that the role cannot convert: "
+                f"{remedy} of {successor}, or remove it and point the program that adds it to the new device"
+            )
+
         known = {address for config in configs for address in config.addresses}.union(self.endless_lease(name))
-        for address in self.addresses(name, static=True):
-            if address not in known:
-                self.obstacles.append(f"{name} has the address {address}, which is in no configuration file: {remedy}")
+        unknown = [address for address in self.addresses(name, static=True) if address not in known]
+        for address in unknown:
+            refuse(f"the address {address}", f"set {address_options(planned, *unknown)} in the entry")
         # The routes of dhclient look like routes that were added manually. The host's comparison covers them.
         if self.ip_config(name).dhcp:
             return
@@ -222,5 +236,10 @@ class Host:
                 continue
             if route["dst"] != "default" and ip_network(route["dst"]).is_link_local:
                 continue
-            if Route.parse(route["dst"], route.get("gateway", "")).path not in paths:
-                self.obstacles.append(f"{name} has a route to {route['dst']}, which is in no configuration file: {remedy}")
+            found = Route.parse(route["dst"], route.get("gateway", ""))
+            if found.path not in paths:
+                # Unlike the option routes, a passed-through section leaves the other routes in place.
+                section = {"Destination": found.to, "Gateway": found.via, "Table": route.get("table"), "Metric": route.get("metric")}
+                section["GatewayOnLink"] = "onlink" in route.get("flags", ())
+                text = ", ".join(f"{key}: '{format_value(value)}'" for key, value in section.items() if value)
+                refuse(f"a route to {route['dst']}", f"add `{{{text}}}` to the option networkd.network.Route")

@@ -45,6 +45,7 @@ class Stanza:
     lines: list[str]
     """The original text, including the comments that follow."""
     options: list[tuple[str, str]] = field(default_factory=list)
+    option_line_numbers: list[int] = field(default_factory=list)
 
     @property
     def device(self) -> str:
@@ -64,7 +65,7 @@ def parse(files: dict[str, str]) -> list[Stanza]:
 
 
 def _parse_file(path: str, text: str) -> Iterator[Stanza]:
-    stanza = Stanza(path, [""], [])
+    stanza, number = Stanza(path, [""], []), 1
     # A backslash continues any line except a comment.
     for line in re.findall(r"[ \t]*#.*\n?|(?:.*\\\r?\n)*.*\n?", text):
         words = re.sub(r"\\\r?\n|(?:^|\s)#.*", " ", line).split()
@@ -73,6 +74,8 @@ def _parse_file(path: str, text: str) -> Iterator[Stanza]:
             stanza = Stanza(path, words, [])
         elif words:
             stanza.options.append((words[0].replace("_", "-"), " ".join(words[1:])))
+            stanza.option_line_numbers.append(number)
+        number += line.count("\n")
         stanza.lines += line.splitlines(keepends=True)
     yield stanza
 
@@ -111,13 +114,13 @@ def convert(stanzas: list[Stanza]) -> Conversion:
         elif stanza.words[3] == "dhcp":
             result.update(dhcp=True)
             result.add("settings", *DHCP_SETTINGS)
-        for key, value in stanza.options:
+        for number, (key, value) in zip(stanza.option_line_numbers, stanza.options):
             try:
                 _convert_option(result, stanza, key, value)
             except ValueError as error:
                 # Only the program is named, because its arguments can contain a secret.
                 program = f" ({value.partition(' ')[0]})" if key in _UP + _DOWN else ""
-                result.obstacles.append(f"{stanza.path}: correct or remove the option {key}{program} of `{heading}`: {error}")
+                result.obstacles.append(f"{stanza.path}:{number}: correct or remove the option {key}{program}: {error}")
     return result
 
 
@@ -156,18 +159,18 @@ def _convert_option(result: Conversion, stanza: Stanza, key: str, value: str) ->
         for command in commands.split(value, stanza.device):
             _convert_command(result, stanza.device, command, is_up=key in _UP)
     elif not _SUPERSEDED.fullmatch(key):
-        raise ValueError(commands.UNSUPPORTED)
+        raise ValueError("the role cannot convert this option: set its equivalent in the option networkd")
 
 
 def _convert_command(result: Conversion, device: str, command: str, *, is_up: bool) -> None:
     if is_up and command.startswith("ethtool "):
         result.device_settings += commands.ethtool(command)
     elif not re.fullmatch(r"sleep \d+", command):
-        route, adds = commands.route(command, device)
+        entry, adds = commands.address(command, device) or commands.route(command, device)
         if adds != is_up:
-            raise ValueError(commands.UNSUPPORTED)
+            raise commands.unsupported(command)
         if adds:
-            result.add("routes", route)
+            result.add("routes" if isinstance(entry, Route) else "addresses", entry)
 
 
 def without(stanzas: list[Stanza], devices: Collection[str]) -> dict[str, str]:

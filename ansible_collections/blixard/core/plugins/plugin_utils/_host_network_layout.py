@@ -10,7 +10,7 @@ from dataclasses import replace
 from graphlib import CycleError, TopologicalSorter
 
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_addressing import with_options
-from ansible_collections.blixard.core.plugins.plugin_utils._host_network_host import Host
+from ansible_collections.blixard.core.plugins.plugin_utils._host_network_host import Host, address_options
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model import (
     PRIMARY,
     Device,
@@ -177,7 +177,11 @@ class Layout:
                     host.obstacles.append(f"both {owner} and {name} would have {address}: set addresses to [] on one device")
         address = host.survey["ssh_address"]
         if host.ssh_device() in known and address not in owners and not may_be_assigned(address):
-            host.obstacles.append(f"the host would lose {address}, to which Ansible connects: add it to a device's addresses")
+            host.obstacles.append(
+                f"the host would lose {address}, to which Ansible connects. The option addresses replaces all IPv4 and IPv6 "
+                f"addresses, so list each one that must stay. The files of {host.ssh_device()} now amount to "
+                + address_options(host.ip_config(host.ssh_device()))
+            )
         if any(device.gateway == () for device in self.devices.values()):
             return
         routed = {family(route.to) for config in configs for route in config.routes if route.is_default}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, replace
+from difflib import get_close_matches
 from ipaddress import ip_address, ip_interface, ip_network
 from typing import NamedTuple
 
@@ -70,8 +71,17 @@ class Route:
         return self.to, self.via
 
     @property
+    def table(self) -> str:
+        """Empty for the main routing table."""
+        table = dict(self.options).get("Table", "")
+        return "" if table in ("main", "254") else table
+
+    @property
     def is_default(self) -> bool:
-        return self.to in DEFAULT_ROUTES.values()
+        return self.to in DEFAULT_ROUTES.values() and not self.table
+
+    def __str__(self) -> str:
+        return f"route to {self.to} via {self.via or 'the link'}" + (self.table and f" in table {self.table}")
 
 
 @dataclass(frozen=True)
@@ -208,6 +218,11 @@ def _passed_section(name: str, body: dict) -> Section:
             raise ValueError(f"{key} in [{name}] must be one line of ASCII text")
         if DERIVED_SETTINGS.fullmatch(f"{name}.{key}"):
             raise ValueError(f"the role sets {key} in [{name}] from its other options")
+        # networkd ignores an invalid destination, which can turn the section into a default route.
+        if name == "Route" and get_close_matches(key.capitalize(), ["Destination"], cutoff=0.8):
+            if key != "Destination":
+                raise ValueError(f"[Route] has no key {key}: write Destination")
+            ip_network(str(value), strict=False)
     return name, tuple((key, format_value(value)) for key, value in options)
 
 

@@ -14,7 +14,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils import _host_network_
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_host import Host
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_layout import Layout
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model import Device, IpConfig, Refusal, family, parse_device
-from ansible_collections.blixard.core.plugins.plugin_utils._host_network_requested import requested_differences
+from ansible_collections.blixard.core.plugins.plugin_utils._host_network_requested import removals, requested_differences
 
 RESOLV_CONF = "/etc/resolv.conf"
 CLOUD_INIT_PATH = "/etc/cloud/cloud.cfg.d/99-blixard-network.cfg"
@@ -72,7 +72,7 @@ def _change(host: Host, layout: Layout) -> dict:
         host.check_active(name)
         # The hooks of ifupdown, which may have added an address or a route, no longer run after the handover.
         if not new.get(name, IpConfig()).has_address or any(stanza.device == name for stanza in host.stanzas):
-            host.check_explained(name, configs)
+            host.check_explained(name, configs, layout.top(name), layout.ip_configs.get(layout.top(name), IpConfig()))
     # networkd does not change the settings of an existing bond or VLAN. A bridge stays, with its guests.
     deleted = [name for name in layout.removed if host.type(name) != "nic"] + [
         name
@@ -100,7 +100,20 @@ def _change(host: Host, layout: Layout) -> dict:
             "routes": [list(route.path) for config in configs for route in config.routes],
             "dhcp_devices": [name for name in names if host.dhcp_client(name).get("pids")],
         },
+        "removals": removals(old, new),
         **requested_differences(host, layout, old, new),
+        **_passed_through(layout, files, new),
+    }
+
+
+def _passed_through(layout: Layout, files: dict[str, str | None], configs: dict[str, IpConfig]) -> dict:
+    """Tell the host what to check of the option networkd, which only networkd and the kernel can validate."""
+    texts = {path: text for path, text in files.items() if networkd.PASSED_THROUGH in (text or "")}
+    routes = [route for name, config in configs.items() for route in config.routes if route not in layout.ip_configs[name].routes]
+    return {
+        "passed_after_line": {path: text.partition(networkd.PASSED_THROUGH)[0].count("\n") for path, text in texts.items()},
+        # The kernel rejects a route whose gateway is unreachable.
+        "passed_routes": [list(route.path) for route in routes if route.via and family(route.via) == family(route.to)],
     }
 
 
@@ -160,7 +173,7 @@ def _device_files(host: Host, layout: Layout, device: Device) -> dict[str, str]:
     elif needs_link_file:
         host.obstacles.append(
             f"{name} has no unique permanent MAC address, so the role cannot apply its ethtool or link settings: "
-            "move them to a .link file of your own"
+            "move them to a .link file of your own that matches the NIC by Path, as the guide to host networking shows"
         )
     return files
 

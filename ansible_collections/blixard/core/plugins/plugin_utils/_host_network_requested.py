@@ -4,7 +4,7 @@
 
 """Lists the differences that the inventory asks for. The host rolls back any other difference.
 
-The results are shell patterns for the descriptions in the role's file blixard_host_network_state.py.
+The differences are shell patterns for the descriptions in the role's file blixard_host_network_state.py.
 """
 
 from __future__ import annotations
@@ -42,6 +42,19 @@ def requested_differences(host: Host, layout: Layout, old: dict[str, IpConfig], 
             if is_autoconfigured and (not config.accept_ra or NO_AUTOCONF in config.settings):
                 may_lose.add(_AUTOCONFIGURED)
     return {"may_lose": sorted(may_lose), "may_gain": sorted(may_gain)}
+
+
+def removals(old: dict[str, IpConfig], new: dict[str, IpConfig]) -> list[str]:
+    """Describe for the operator the configured addresses and routes that no device has after the change."""
+
+    def describe(configs: dict[str, IpConfig]) -> Iterator[str]:
+        for config in configs.values():
+            yield from (f"the address {address}" for address in config.addresses)
+            yield from (f"the {route}" for route in config.routes)
+            if config.dhcp:
+                yield "the DHCP lease"
+
+    return sorted(set(describe(old)) - set(describe(new)))
 
 
 def _effects(config: IpConfig) -> Iterator[tuple[str, object]]:

@@ -71,6 +71,22 @@ def differences(before: Json, after: Json, change: Json) -> list[str]:
     ]
 
 
+def missing_routes(state: Json, change: Json) -> list[str]:
+    """Describe the routes of the option networkd that the kernel does not have."""
+    present = {(route["dst"], route["gateway"]) for route in state["routes"]}
+    return [f"{to} via {via}" for to, via in change["passed_routes"] if (to, via) not in present]
+
+
+def ignored_settings(log: str, change: Json) -> list[str]:
+    """Return networkd's messages about the lines of the option networkd that it has ignored."""
+    after_line = change["passed_after_line"]
+    return [
+        match[0]
+        for match in re.finditer(r"(/[^\s:]+):(?:.* from line )?(\d+).*", log)
+        if match[1] in after_line and int(match[2]) > after_line[match[1]] and "ignoring" in match[0].lower()
+    ]
+
+
 def matches(text: str, patterns: list[str]) -> bool:
     return any(fnmatchcase(text, pattern) for pattern in patterns)
 

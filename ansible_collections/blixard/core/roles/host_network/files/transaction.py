@@ -25,6 +25,7 @@ import signal
 import socket
 import subprocess
 import sys
+import syslog
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -169,7 +170,20 @@ def find_problem(change: Json) -> str:
             return f"the router {router} did not answer on {name}"
     if change["is_node"] and not run("blixard", "cluster", "ha", "status", check=False):
         return "the node no longer reached its cluster"
+    if change["passed_routes"] and (routes := ip_state.missing_routes(ip_state.read_state(), change)):
+        return f"networkd did not add the route to {routes[0]}"
     return find_difference(change)
+
+
+def check_passed_settings(change: Json) -> None:
+    """networkd starts despite an invalid line, and reports the line only in its journal."""
+    if not change["passed_after_line"]:
+        return
+    invocation = run("systemctl", "show", "--value", "--property=InvocationID", "systemd-networkd").strip()
+    run("journalctl", "--sync", check=False)
+    log = run("journalctl", "--output=cat", "--priority=warning", f"_SYSTEMD_INVOCATION_ID={invocation}", check=False)
+    if ignored := ip_state.ignored_settings(log, change):
+        raise Failure(f"the option networkd has invalid settings: {'; '.join(line.rstrip('.') for line in ignored)}")
 
 
 def find_difference(change: Json) -> str:
@@ -320,6 +334,7 @@ def apply() -> None:
         reset_devices(change, change["deleted"], targets, check=True)
         run("systemctl", "start", "systemd-networkd")
         restore_addresses_and_routes(ip_state.foreign_part(change["old_state"], change), uses_networkd=True)
+        check_passed_settings(change)
         while problem := find_problem(change):
             if problem != change["problem"]:
                 update(change, problem=problem)
@@ -353,6 +368,8 @@ def confirm(change_id: str) -> None:
                 fsync(directory)
             update(change, phase="confirmed")
             finish()
+            syslog.openlog(NAME)  # this command runs outside the change's unit
+            syslog.syslog(f"confirmed the change of {', '.join(change['devices']) or 'DNS and services'}")
         change = load(LAST)
     if change.get("id") != change_id:
         raise Failure("The change did not start.")

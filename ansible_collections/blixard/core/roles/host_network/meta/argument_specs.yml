@@ -63,7 +63,7 @@ argument_specs:
             description: The MTU of the device and its ports.
             type: int
           addresses:
-            description: Static addresses with their prefix lengths. An empty list gives the device no address.
+            description: All static IPv4 and IPv6 addresses, with prefix lengths. An empty list means no address.
             type: list
             elements: str
           dhcp:
@@ -81,7 +81,7 @@ argument_specs:
             type: list
             elements: str
           routes:
-            description: Other static routes.
+            description: Replaces the other static routes of the main table. An empty list also clears other tables.
             type: list
             elements: dict
             options:

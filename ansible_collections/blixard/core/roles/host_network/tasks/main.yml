@@ -11,6 +11,11 @@
   changed_when: ansible_check_mode
   when: blixard_host_network is truthy and blixard_host_network_plan.change is truthy
 
+- name: Show the addresses and routes that the change removes
+  ansible.builtin.debug:
+    msg: "To remove: {{ blixard_host_network_plan.change.removals | join(', ') }}"
+  when: blixard_host_network is truthy and blixard_host_network_plan.change.removals | default([]) is truthy
+
 # The condition of a block would also apply to reset_connection, which warns about any condition.
 - name: Apply and confirm the change
   ansible.builtin.include_tasks: change_locked.yml
