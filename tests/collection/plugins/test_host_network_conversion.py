@@ -82,6 +82,11 @@ def test_lines_of_providers_are_converted(lines: str, expected: str) -> None:
     assert expected in converted(ifupdown_host(STATIC6 + lines), BRIDGE)["br0.network"] + " ["
 
 
+def test_passed_route_to_the_own_subnet_precedes_the_direct_route() -> None:
+    files = converted(survey(), with_route(Destination="192.0.2.0/24"))
+    assert "Address=192.0.2.11/24 RouteMetric=1" in files["br0.network"]
+
+
 def test_point_to_point_address_keeps_its_peer() -> None:
     host = survey(STATIC + "pointopoint 192.0.2.1")
     host["links"][0]["addr_info"] = [{**ADDRESS, "prefixlen": 32}]

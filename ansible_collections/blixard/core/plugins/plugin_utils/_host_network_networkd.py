@@ -61,7 +61,7 @@ def network_file(
     carried = [*carried, *config.settings]
     if config.has_address and not any(setting.key == "KeepConfiguration" for setting in carried):
         carried.append(Setting("Network", "KeepConfiguration", "static"))  # protects the addresses of other programs
-    addresses = {address: _address_options(config, address) for address in config.addresses}
+    addresses = {address: _address_options(device, config, address) for address in config.addresses}
     network = [
         *([(master.type.capitalize(), master.name)] if master else []),
         ("PrimarySlave", True if master and master.primary == device.name else None),
@@ -94,12 +94,15 @@ def network_file(
     return _file("network", device, sections, carried)
 
 
-def _address_options(config: IpConfig, address: str) -> Options:
+def _address_options(device: Device, config: IpConfig, address: str) -> Options:
     options = dict(dict(config.address_options).get(address, ()))
     subnet = str(ip_interface(address).network)
+    passed = [dict(values) for _file_suffix, (name, values) in device.networkd if name == "Route"]
+    routed = [route.to for route in config.routes if route.via and not route.options]
+    routed += [route.get("Destination") for route in passed if "Gateway" in route and not route.keys() & {"Metric", "Table"}]
     # Providers that isolate their customers route the host's own subnet through the gateway. networkd appends
     # that route behind the kernel's direct route, which would win with an equal metric.
-    if family(address) == 4 and any(route.to == subnet and route.via and not route.options for route in config.routes):
+    if family(address) == 4 and subnet in routed:
         options.setdefault("RouteMetric", "1")
     return tuple(options.items())
 
