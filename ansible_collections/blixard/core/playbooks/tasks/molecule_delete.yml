@@ -41,4 +41,8 @@
         name: "{{ item }}"
         state: absent
       loop: >-
-        {{ stored.volumes | rejectattr('attached_to') | map(attribute='name') | select('search', name_pattern) | list }}
+        {{ stored.volumes | selectattr('attached_to', 'search', unused_pattern)
+        | map(attribute='name') | select('search', name_pattern) | list }}
+      vars:
+        # In check mode, the VMs of the runs still have their volumes.
+        unused_pattern: "{{ '^$|' ~ name_pattern if ansible_check_mode else '^$' }}"
