@@ -153,5 +153,16 @@ async def test_a_restore_neither_reverts_nor_copies_a_static_address(node: InPro
     await stop(node)
     corrected = node.vm("web1").spec
     await restore(node, replace=True)
-    await restore(node, new_name="copy")
+    assert "copy uses DHCP" in " ".join((await restore(node, new_name="copy")).warnings)
     assert node.vm("web1").spec == corrected and not node.vm("copy").spec.static_ips
+
+
+async def test_a_restore_advises_dhcp_if_its_address_is_taken(node: InProcessNode) -> None:
+    await node.apply(nics=static("192.0.2.21/24"))
+    await back_up(node)
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", WaitCondition.ABSENT)
+    await node.apply("web2", image="tiny", nics=static("192.0.2.21/24"))
+    assert "with --network lan" in (await expect_error(restore(node, keep_identity=True))).message
+    await restore(node, keep_identity=True, networks=("lan",))
+    assert not node.vm("web1").spec.static_ips

@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from ipaddress import IPv4Interface, IPv6Address, IPv6Interface, ip_address, ip_interface
+from ipaddress import (
+    IPv4Address,
+    IPv4Interface,
+    IPv4Network,
+    IPv6Address,
+    IPv6Interface,
+    IPv6Network,
+    ip_address,
+    ip_interface,
+)
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -40,10 +49,15 @@ def _check_addresses(texts: tuple[str, ...], field: str) -> None:
                 f"{text[:_SHOWN_CHARACTERS]!r} is not an address with a prefix length, such as "
                 "192.0.2.21/24 or 2001:db8::21/64",
             )
-        subnet = address.network
-        reserved = {subnet[0], subnet[-1]} if address.version == 4 else {subnet[0]}
-        if subnet.num_addresses > 2 and address.ip in reserved:
-            raise invalid(field, f"{address.ip} is not a host's address in the subnet {subnet}")
+        _check_host(address.ip, address.network, field)
+
+
+def _check_host(
+    ip: IPv4Address | IPv6Address, subnet: IPv4Network | IPv6Network, field: str
+) -> None:
+    reserved = {subnet[0], subnet[-1]} if ip.version == 4 else {subnet[0]}
+    if subnet.num_addresses > 2 and ip in reserved:
+        raise invalid(field, f"{ip} is not a host's address in the subnet {subnet}")
 
 
 def _check_gateways(texts: tuple[str, ...], field: str) -> None:
@@ -70,6 +84,9 @@ def check_gateways_reachable(nic: NicSpec, field: str) -> None:
             raise invalid(field, f"{gateway} needs a static IPv{gateway.version} address")
         if any(gateway == address.ip for address in own):
             raise invalid(field, f"{gateway} is the interface's own address")
+        if gateway.version == 4:  # The first address of an IPv6 subnet does reach its routers.
+            for address in own:
+                _check_host(gateway, address.network, field)
         is_on_every_link = gateway.version == 6 and gateway.is_link_local
         if not (is_on_every_link or any(gateway in address.network for address in own)):
             raise invalid(field, f"{gateway} is outside the interface's subnet {own[0].network}")

@@ -1,6 +1,9 @@
 """Adapts the interfaces and security groups of a VM from a backup or an archive. Pure.
 
 Each adapting function returns the adapted spec and warnings.
+
+
+Each function that adapts a spec returns the adapted spec and warnings.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.scheduler.vm.addresses import assign_addresses
 from blixard.scheduler.vm.nics import check_nics
+from blixard.scheduler.vm.static_addresses import check_nic
 from blixard.state.cluster import ClusterState
 from blixard.state.network import security_groups, usage
 from blixard.state.outcome import Refused
@@ -77,6 +81,13 @@ def check_macs_are_free(state: ClusterState, spec: VmSpec) -> None:
                 "the backup as a copy under another name",
                 field=f"spec.nics[{position}].mac",
             )
+
+
+def check_static_addresses(state: ClusterState, spec: VmSpec) -> None:
+    """Refuse a static address that is taken, with advice that suits a restore."""
+    options = " ".join(f"--network {nic.network}" for nic in spec.nics)
+    for nic in spec.nics:
+        check_nic(state, "", nic, "networks", f"to use DHCP instead, restore with {options}")
 
 
 def release_unavailable_addresses(

@@ -18,7 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.scheduler.placement.platform import start_blocker
-from blixard.scheduler.vm import identity, nics
+from blixard.scheduler.vm import identity, nics, static_addresses
 from blixard.scheduler.vm.clones import cloned_volume_name
 from blixard.state.backup.restores import takeover_blocker
 from blixard.state.cluster import ClusterState
@@ -77,6 +77,8 @@ def adapt_spec(
     if replaced_spec is not None and replaced_spec.static_ips:
         spec = replace(spec, dns_servers=replaced_spec.dns_servers)
     warnings += identity.copy_warnings(backup_spec, spec)
+    if replaced_vm is None:
+        warnings += static_addresses.copy_warnings(backup_spec, spec)
     if (
         replaced_vm is not None
         and (groups := replaced_vm.spec.security_groups) != spec.security_groups

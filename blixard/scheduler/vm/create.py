@@ -150,7 +150,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     warnings += layout_warnings
     if not desired.has_saved_spec:
         static_addresses.check_no_network_config(spec)
-        warnings += tuple(static_addresses.change_warnings(None, spec))
+        warnings += tuple(static_addresses.change_warnings(state, None, spec))
     if platform_number and layout and layout.platform:
         platform_number = layout.platform
     baseline = first_platform or state.platforms.get(platform_number or 0)

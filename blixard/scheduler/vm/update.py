@@ -398,7 +398,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
-            *static_addresses.change_warnings(record.spec, spec),
+            *static_addresses.change_warnings(state, record.spec, spec),
             *identity.seed_warnings(
                 record.spec,
                 spec,

@@ -305,6 +305,8 @@ class RestorePlan:
             spec, nic_warnings = networks.release_unavailable_addresses(state, spec, node)
         elif old is not None:
             spec, nic_warnings = networks.fall_back_to_current_nics(state, spec, old)
+        else:
+            networks.check_static_addresses(state, spec)
         networks.check_macs_are_free(state, spec)
         return spec, warnings + nic_warnings
 

@@ -24,7 +24,7 @@ from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.placement.platform import without_unavailable_models
-from blixard.scheduler.vm import identity
+from blixard.scheduler.vm import identity, static_addresses
 from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -91,6 +91,7 @@ async def _import_archive(
         ctx, spec, request.power, original_nics=manifest.spec.nics, layout=layout or None
     )
     warnings += identity.copy_warnings(manifest.spec, spec)
+    warnings += tuple(static_addresses.copy_warnings(manifest.spec, spec))
     if request.dry_run:
         return r.VmReply(vm=registration.preview(extra_disks), warnings=warnings)
     outcome = await registration.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)

@@ -17,14 +17,12 @@ def find_duplicate(state: ClusterState, uuid: str, nic: NicSpec) -> tuple[str, V
     for ip in nic.static_ips:
         for other in (state.vms[key] for key in state.addresses.get(static_key(ip), ())):
             networks = (used.network for used in other.spec.nics if ip in used.static_ips)
-            if other.uuid != uuid and any(
-                _is_same_segment(state, nic.network, n) for n in networks
-            ):
+            if other.uuid != uuid and any(is_same_segment(state, nic.network, n) for n in networks):
                 return ip, other
     return None
 
 
-def _is_same_segment(state: ClusterState, first: str, second: str) -> bool:
+def is_same_segment(state: ClusterState, first: str, second: str) -> bool:
     """Return whether two networks are one segment, as the networks of two tenants can be."""
     if first == second or first not in state.networks or second not in state.networks:
         return first == second

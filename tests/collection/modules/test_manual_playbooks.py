@@ -38,7 +38,9 @@ def test_the_cleanup_deletes_only_the_snapshots_of_patches(
         task("vm_snapshot", name="app1", snapshot=snapshot)
     user_shell(tmp_path, daemon.endpoint).run("sh", "-c", example("patching.md", "sh"))
     for snapshot, exists in (("patch-1", False), ("own", True)):
-        assert task("vm_snapshot", name="app1", snapshot=snapshot, state="absent")["changed"] is exists
+        assert (
+            task("vm_snapshot", name="app1", snapshot=snapshot, state="absent")["changed"] is exists
+        )
 
 
 def test_a_published_version_is_refused_before_the_build(daemon: DaemonProcess, play: Play) -> None:

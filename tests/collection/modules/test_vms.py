@@ -113,3 +113,11 @@ def test_a_set_does_not_take_over_the_vm_of_another_set(
         assert "belongs to the set set=db" in message
         assert ("--add-label set=web" in message) is not is_race
     assert [vm["spec"] for vm in task("vm_info")["vms"]] == [theirs["spec"]]
+
+
+def test_a_static_address_of_two_items_is_refused_first(task: Task) -> None:
+    defaults = {"nics": [{"network": "lan", "address": "192.0.2.40/24"}], **SMALL}
+    refused = task(
+        "vms", vms=[{"name": "a"}, {"name": "b"}], defaults=defaults, check=True, fails=True
+    )
+    assert "192.0.2.40 is listed for both a and b" in refused["msg"]

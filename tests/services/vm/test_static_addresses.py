@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -52,6 +53,7 @@ async def test_mistakes_are_refused(node: InProcessNode) -> None:
         (static("2001:db8::21/64 2001:DB8::21/48"), "given twice"),
         (static("192.0.2.21/24", "192.0.3.1"), "outside the interface's subnet 192.0.2.0/24"),
         (static("192.0.2.21/24", "192.0.2.21"), "own address"),
+        (static("192.0.2.21/24", "192.0.2.255"), "not a host's address"),
         (static("192.0.2.21/24", "192.0.2.1/24"), "not an address such as"),
         (static("192.0.2.21/24", "192.0.2.1 fe80::1 x"), "at most one gateway"),
         (static("192.0.2.21/24", "fe80::1"), "needs a static IPv6 address"),
@@ -87,7 +89,7 @@ async def test_the_interface_with_a_gateway_has_the_default_route(node: InProces
 async def test_a_correction_takes_effect_at_the_next_start(server: InProcessNode) -> None:
     before = seed(server)
     assert not (await server.apply(nics=NICS)).changed
-    reply = await server.apply(nics=static("192.0.2.12/24"))
+    reply = await server.apply(nics=static("192.0.2.12/24", "192.0.2.1"))
     assert reply.reboot_required and "192.0.2.12/24" in reply.after and not reply.warnings
     await server.apply(dns_servers=("192.0.2.35",))
     await server.wait("web1", WaitCondition.UPDATED)
@@ -107,6 +109,27 @@ async def test_changes_between_dhcp_and_static_warn(server: InProcessNode) -> No
     assert (await refusal(server.apply(dns_servers=("192.0.2.35",)))).field == "spec.dns_servers"
     reply = await server.apply(nics=NICS, update_mask=("nics", "dns_servers"))
     assert "without DNS servers" in reply.warnings[0] and "second start" in reply.warnings[1]
+
+
+async def test_likely_mistakes_warn(server: InProcessNode) -> None:
+    async def warnings(nics: tuple[NicSpec], image: str = "tiny", **call: Any) -> str:
+        reply = await server.apply(
+            "web2", image=image, nics=nics, dns_servers=DNS, dry_run=True, **call
+        )
+        return " ".join(reply.warnings)
+
+    assert "192.0.2.1 is the gateway of VM web1" in await warnings(static("192.0.2.1/24"))
+    assert "check the prefix length" in await warnings(static("192.0.2.22/2"))
+    (warning,) = (await server.apply(nics=static("192.0.2.12/24"))).warnings
+    assert "loses the gateway 192.0.2.1 " in warning
+
+    assert "VM web1 still uses 192.0.2.21" in await warnings(NICS)
+    await server.upload(b"shop" * 256, name="own", tenants=("shop",))
+    assert "another VM still uses" in await warnings(NICS, "own", tenants=("shop",))
+    vlan = NetworkSpec(name="vlan", bridge="br0", vlan=10)
+    await server.call("NetworkService/SetNetwork", r.SetNetworkRequest(spec=vlan))
+    assert not await warnings(static("192.0.2.21/24", network="vlan"))
+    assert not (await server.apply(nics=NICS)).warnings
 
 
 async def test_duplicates_are_refused(server: InProcessNode) -> None:

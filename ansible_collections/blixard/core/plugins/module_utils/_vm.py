@@ -356,12 +356,16 @@ def _value(option, value):
     return value
 
 
+def static_addresses(nic):
+    """Return the static addresses of an item of the option `nics`."""
+    single = [nic["address"]] if "/" in (nic["address"] or "") else []
+    return [*single, *(nic.get("static_addresses") or ())]
+
+
 def _nic(nic):
     found = {"network": nic["network"], "mac": nic["mac"] or ""}
-    static = list(nic.get("static_addresses") or ())
-    if "/" in (nic["address"] or ""):
-        static.insert(0, nic["address"])
-    elif nic["address"]:  # daemons before 0.7.0 lack this field
+    static = static_addresses(nic)
+    if nic["address"] and "/" not in nic["address"]:  # daemons before 0.7.0 lack this field
         found["address"] = nic["address"]
     if static or nic.get("gateways"):  # daemons before 0.18.0 lack these fields
         found.update(static_addresses=static, gateways=nic.get("gateways") or [])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter, deque
+from ipaddress import ip_interface
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
@@ -15,7 +16,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure as ensure_vm
-from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, find
+from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, find, static_addresses
 
 CONCURRENCY_MAX = 64
 FAILURES_SHOWN = 5
@@ -29,6 +30,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     selector = string_map("selector", params["selector"])
     _check(params, selector)
     wanted = [_merge_options(params, item, selector) for item in params["vms"]]
+    _check_unique_addresses(wanted)
     if params["purge"]:
         _check_purge_scope(client, params, selector, wanted)
     results = _apply_all(client, params, wanted, selector, check_mode)
@@ -62,6 +64,21 @@ def _check(params: dict, selector: dict) -> None:
     for name, times in Counter(item["name"] for item in params["vms"]).items():
         if times > 1:
             raise ApiError("invalid_argument", f"{name} is listed {times} times", field="vms")
+
+
+def _check_unique_addresses(wanted: list[dict]) -> None:
+    """Refuse a static address that two items share. The daemon sees only one item at a time."""
+    owners: dict[tuple, str] = {}
+    nics = [(vm["name"], nic) for vm in wanted if vm["state"] != "absent" for nic in vm["nics"] or ()]
+    for name, nic in nics:
+        for text in static_addresses(nic):
+            try:
+                ip = ip_interface(text).ip
+            except ValueError:
+                continue  # the daemon explains the format
+            owner = owners.setdefault((nic["network"], ip), name)
+            if owner != name:
+                raise ApiError("invalid_argument", f"{ip} is listed for both {owner} and {name}", field="vms")
 
 
 def _merge_options(params: dict, item: dict, selector: dict) -> dict:
