@@ -243,7 +243,7 @@ class _Waiter:
         message = waiting_message(self._node_ctx.state, self.record) or message
         message = "; ".join(filter(None, (message, describe_live_copy(self.record))))
         return (
-            f"VM {self._name} was {self.record.state.value} after {seconds:g} s, still waiting "
+            f"after {seconds:g} s, VM {self._name} is {self.record.state.value}, still waiting "
             f"for: {', '.join(self._unmet)}" + (f" ({message})" if message else "")
         )
 

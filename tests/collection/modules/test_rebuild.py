@@ -66,3 +66,11 @@ def test_the_command_restarts_the_guest(
     assert "root disk from tiny:1" in run("vm old-disk list")
     (vm,) = task("vm_info")["vms"]
     assert (vm["image"], vm["status"]["addresses"]) == ("next:2", ["192.0.2.12"])
+
+
+def test_a_task_does_not_wait_for_cloud_init_in_a_stopped_vm(task: Task) -> None:
+    wait = partial(task, "vm", wait_for=["cloud_init"], wait_timeout=1, **SMALL)
+    task("vm", name="app1", state="stopped")
+    for name in ("app1", "new"):
+        assert "add state=started" in wait(name=name, fails=True)["msg"]
+        assert "add state=started" in wait(name=name, check=True)["warnings"][-1]

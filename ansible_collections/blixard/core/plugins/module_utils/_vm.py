@@ -90,6 +90,8 @@ def _ensure_settings(client, params, check_mode):
     name, state = params["name"], params["state"]
     conditions = _conditions(params)
     params, warnings = complete_suboptions(params, lambda vm_name: find(client, vm_name))
+    if state == "present" and "cloud_init" in conditions:
+        warnings += _require_started(client, params, check_mode)
     request = _request(with_user_data(params), check_mode)
     began = time.monotonic()
     try:
@@ -147,6 +149,17 @@ def _ensure_settings(client, params, check_mode):
         if check_mode and result["vm"] is None:
             result.update(_planned_result(request, reply))
     return result
+
+
+def _require_started(client, params, check_mode):
+    """Refuse to wait for cloud-init in a VM that stays stopped. Check mode only returns a warning."""
+    vm = find(client, params["name"]) or (params["new_name"] and find(client, params["new_name"]))
+    if vm and vm["power"] != "stopped":
+        return []
+    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(params["name"])
+    if check_mode:
+        return [message + ", unless an earlier task starts the VM"]
+    raise ApiError("failed_precondition", message, field="wait_for")
 
 
 def _apply(client, request, check_mode):
