@@ -103,7 +103,8 @@ def _change_note(field: Field) -> str:
         return f"{'Other changes' if field.redefines else 'Changes'} take effect at the next start."
     if field.change is Change.LIVE and field.redefines:
         return "A change applies to a running guest immediately."
-    return "Cannot be changed later." if field.change is Change.NEVER else ""
+    is_fixed = field.change is Change.NEVER and field.name != "image"  # a rebuild changes the image
+    return "Cannot be changed later." if is_fixed else ""
 
 
 def module_tables() -> str:

@@ -105,6 +105,7 @@ async def recover(
     Any other VM needs a replica ('blixard vm update NAME --copies 1', beforehand), and loses the
     writes after the last replication. Any disks that remain on the old host are kept: see 'blixard
     vm old-disk list'. With --old-disk, the VM returns to such a disk, even from a healthy node.
+    That option also undoes 'blixard vm rebuild', and the volumes then keep their current data.
 
     For a VM with neither a shared pool nor a replica, use 'blixard vm backup restore'. For a VM on
     a healthy node, use 'blixard vm migrate'. See docs/guides/replication.md.
@@ -198,6 +199,8 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
         lost = replica
     if failover.old_disk:
         lost = f"{replica}, {age} old: any later writes stay in an old disk on {failover.source}"
+        if dry_run:
+            return f"{failover.name} would return on {failover.target} to {lost}"
     if dry_run:
         return f"{failover.name} would fail over to {failover.target} from {lost}"
     return f"{failover.name} is {vm.status.state.value} on {failover.target}, from {lost}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Annotated
 
 import typer
@@ -16,6 +17,7 @@ from blixard.cli.base.wait import Timeout, Wait, vm_spinner, wait_for_vm
 from blixard.cli.views.records import format_time, vm_line
 from blixard.client.calls.base import present
 from blixard.model.deleted_vm import DeletedVm
+from blixard.model.errors import BlixardError
 from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.parse import short_retention_warnings
 from blixard.model.syntax.sizes import format_bytes
@@ -124,6 +126,10 @@ async def purge(session: Session, name: Name, uuid: Uuid = "") -> None:
     """
     reply = await session.client.purge_deleted_vm(name, uuid=uuid)
     session.show_result(reply, f"{name} is {'being purged' if reply.pending else 'purged'}")
+    with suppress(BlixardError):  # The purge has succeeded, even if a policy forbids this list.
+        disks = await session.client.old_disks(name)
+        if ids := ", ".join(disk.id for disk in disks if not disk.vm_name):
+            session.print_note(f"old disks remain ({ids}): see 'blixard vm old-disk list {name}'")
 
 
 def _table(vms: Sequence[DeletedVm]) -> str:

@@ -14,12 +14,14 @@ from blixard.model.vm_recovery import OldDisk, VmRecovery
 class RebuildVmRequest(Value, frozen=True):
     """Gives the stopped VM `name` a new root disk from `image`, which must name a version.
 
-    The VM stays stopped. A dry run also accepts a running VM.
+    The VM stays stopped. A dry run also accepts a running VM, and assumes that the root disk has
+    first grown to `assumed_disk_mib`. A real run ignores that field.
     """
 
     name: str = ""
     image: str = ""
     dry_run: bool = False
+    assumed_disk_mib: int = 0
 
 
 class RebuildVmReply(Value, frozen=True):

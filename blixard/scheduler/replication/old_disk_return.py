@@ -147,9 +147,11 @@ def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) ->
     if rollback := _intact_disks_note(vm, pools):
         yield rollback
     if old_disk.origin and old_disk.origin.image:
-        yield f"the VM is based on {old_disk.origin.image.key or 'no image'} again"
+        yield f"after the return, the VM is based on {old_disk.origin.image.key or 'no image'}"
         if vm.has_copy:
             yield "the VM cannot fail over until its disks have been replicated again"
+    if attached and keeps_volumes(vm, old_disk):
+        yield "the return replaces only the root disk: the volumes keep their current data"
     for name in () if keeps_volumes(vm, old_disk) else sorted(attached - pools.keys()):
         yield f"volume {name} is not in the old disk: the volume is detached and stays on {vm.node}"
     for name in sorted(pools.keys() - attached - {ROOT}):

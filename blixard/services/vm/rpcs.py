@@ -167,7 +167,7 @@ RPCS = (
     Rpc(
         r.RebuildVmRequest,
         rebuild_vm,
-        {**NAME, "image": IMAGE_REFERENCE},
+        {**NAME, "image": IMAGE_REFERENCE, "assumed_disk_mib": optional(VOLUME_SIZE, 0)},
         level=REBUILD_LEVEL,
     ),
     Rpc(

@@ -26,8 +26,8 @@ def test_patching_leaves_stopped_and_unreachable_guests_alone(
     ssh.chmod(0o700)
     arguments = ("-i", "blixard.yml", "-e", f"ansible_ssh_executable={ssh}")
     output = play(playbook, *arguments, BLIXARD_ENDPOINT=daemon.endpoint).stdout
-    assert "[app2]: UNREACHABLE" in output
-    assert "app1" not in output and "Take a snapshot" not in output
+    assert "app2 : ok=0 changed=0 failed=0 unreachable=1" in output
+    assert "app1 :" not in output and "Take a snapshot" not in output
 
 
 def test_the_cleanup_deletes_only_the_snapshots_of_patches(

@@ -55,7 +55,7 @@ def test_destroy_and_prune_delete_only_their_runs(
         assert "failed=0" in prune()
         check = (PLAYBOOKS / "molecule_prune.yml", "--check", "-eblixard_molecule_max_hours=0")
         planned = play(*check, BLIXARD_ENDPOINT=daemon.endpoint).stdout
-        assert f"changed: [localhost] => (item=data-mol-{OTHER_RUN}-1)" in planned
+        assert f"volume data-mol-{OTHER_RUN}-1 would be removed" in planned
         assert resources() - unrelated == {f"{name}-mol-{OTHER_RUN}-1" for name in ("web", "data")}
         assert "failed=0" in prune("blixard_molecule_max_hours=0")
         assert resources() == unrelated

@@ -43,6 +43,7 @@ def test_a_task_rebuilds_only_on_request(task: Task) -> None:
 
     done = rebuild(disk=2, wait_for=["cloud_init"])
     assert done["diff"] == planned["diff"] and "image: next:2" in done["diff"]["after"]
+    assert done["warnings"] == planned["warnings"] != []
     assert done["vm"]["status"]["addresses"] == ["192.0.2.21"]
     assert not rebuild(disk=2, nics=done["vm"]["spec"]["nics"])["changed"]
     points = task("recovery_point_info", name="app1")["recovery_points"]
@@ -50,6 +51,26 @@ def test_a_task_rebuilds_only_on_request(task: Task) -> None:
     task("vm_recover", name="app1", old_disk=done["old_disk"])
     assert not task("vm", name="app1", image="tiny:1", state="started")["changed"]
     task("backup", state="absent", backup=[points[-1]["id"]])
+
+
+@pytest.mark.parametrize("check", [True, False])
+def test_a_refused_rebuild_changes_nothing(task: Task, check: bool) -> None:
+    task("vm_snapshot", name="app1", snapshot="s1")
+    before = task("vm", name="app1")["vm"]["spec"]
+    options = {"image": "next:2", "on_image_change": "rebuild", "labels": {"release": "two"}}
+    refuse = partial(task, "vm", name="app1", check=check, fails=True, **options)
+    assert "grow the disk" in refuse()["msg"]
+    assert "has the snapshots s1" in refuse(disk=2)["msg"]
+    assert "separate task" in refuse(disk=2, deletion_protection=True)["msg"]
+    assert task("vm", name="app1")["vm"]["spec"] == before
+
+
+def test_a_first_static_address_needs_no_restart_after_a_rebuild(task: Task) -> None:
+    nics = task("vm", name="app1")["vm"]["spec"]["nics"]
+    task("vm", name="app1", nics=[{"network": "office"}])
+    plan = partial(task, "vm", name="app1", nics=nics, disk=2, check=True)
+    assert "restart" in str(plan()["warnings"])
+    assert "restart" not in str(plan(image="next:2", on_image_change="rebuild")["warnings"])
 
 
 def test_the_command_restarts_the_guest(
@@ -66,6 +87,15 @@ def test_the_command_restarts_the_guest(
     assert "root disk from tiny:1" in run("vm old-disk list")
     (vm,) = task("vm_info")["vms"]
     assert (vm["image"], vm["status"]["addresses"]) == ("next:2", ["192.0.2.12"])
+
+    old_disk = run("vm old-disk list -q").strip()
+    assert "app1 would return" in run(f"vm recover app1 --old-disk {old_disk} --dry-run")
+    task("vm_retention", keep="1d")
+    try:
+        task("vm", name="app1", state="absent", force=True)
+        assert old_disk in run("vm purge app1 --yes")
+    finally:
+        task("vm_retention", keep="0")
 
 
 def test_a_task_does_not_wait_for_cloud_init_in_a_stopped_vm(task: Task) -> None:

@@ -29,15 +29,21 @@ async def app(node: InProcessNode) -> InProcessNode:
 
 
 async def rebuild(
-    node: InProcessNode, image: str = "tiny:2", *, dry_run: bool = False, **call: Any
+    node: InProcessNode,
+    image: str = "tiny:2",
+    *,
+    dry_run: bool = False,
+    disk_mib: int = 0,
+    **call: Any,
 ) -> Any:
     return await node.call(
-        "VmService/RebuildVm", r.RebuildVmRequest("web1", image, dry_run), **call
+        "VmService/RebuildVm", r.RebuildVmRequest("web1", image, dry_run, disk_mib), **call
     )
 
 
 async def return_to(node: InProcessNode, old_disk: str) -> None:
-    await node.call("VmService/RecoverVm", r.RecoverVmRequest("web1", old_disk=old_disk))
+    reply = await node.call("VmService/RecoverVm", r.RecoverVmRequest("web1", old_disk=old_disk))
+    assert "the volumes keep their current data" in " ".join(reply.recovery.notes)
     await node.wait("web1", W.STOPPED)
 
 
@@ -101,6 +107,8 @@ async def test_a_dry_run_finds_the_refusals_while_the_guest_runs(app: InProcessN
     assert (await refusal(rebuild(app))).reason == Reason.VM_NOT_STOPPED
     await app.upload(b"3" * 3 * 2**20, version="3")
     assert "at least 3 MiB" in (await refusal(rebuild(app, "tiny:3", dry_run=True))).message
+    assert (await rebuild(app, "tiny:3", dry_run=True, disk_mib=3)).changed
+    assert "at least 3 MiB" in (await refusal(rebuild(app, "tiny:3", disk_mib=3))).message
     await app.apply(deletion_protection=True)
     assert (await refusal(rebuild(app, dry_run=True))).reason == Reason.DELETION_PROTECTED
 
@@ -108,6 +116,7 @@ async def test_a_dry_run_finds_the_refusals_while_the_guest_runs(app: InProcessN
 async def test_former_root_disks_count_against_the_quota(app: InProcessNode) -> None:
     quota = SetTenantQuotaRequest(tenant="default", limits=Amounts(disk_mib=6))
     await app.call("QuotaService/SetTenantQuota", quota)
+    assert "quota" in (await refusal(rebuild(app, dry_run=True, disk_mib=3))).message
     await rebuild(app)
     await app.wait("web1", W.STOPPED)
     assert "former root disks use 2" in (await refusal(rebuild(app, "tiny:1"))).message

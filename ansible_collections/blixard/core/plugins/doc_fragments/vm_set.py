@@ -271,7 +271,9 @@ options:
             The former root disk becomes an old disk, to which M(blixard.core.blixard_vm_recover) can
             return the VM.
           - Only an image with a version causes a rebuild. A VM with snapshots, with deletion protection,
-            or with its root disk in a shared pool is refused.
+            or with its root disk in a shared pool is refused before any option is applied. That check
+            considers the task's O(vms[].disk). A change of O(vms[].pool) or O(vms[].deletion_protection)
+            needs a separate task.
           - The default is V(fail).
         type: str
         choices:
@@ -419,8 +421,7 @@ options:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
             A missing NAME:VERSION is pulled from the image catalogue. A new VM without an image gets
-            an empty root disk, and needs a disk size and either a CD-ROM or network boot. Cannot be changed
-            later.'
+            an empty root disk, and needs a disk size and either a CD-ROM or network boot.'
           - The default for a new VM is no image.
           - For another image, the VM needs a rebuild. See O(vms[].on_image_change).
         type: str

@@ -70,7 +70,7 @@ options:
       - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects the
         newest version that belongs to the VM''s tenant or is shared, at the time the VM is created. A
         missing NAME:VERSION is pulled from the image catalogue. A new VM without an image gets an empty
-        root disk, and needs a disk size and either a CD-ROM or network boot. Cannot be changed later.'
+        root disk, and needs a disk size and either a CD-ROM or network boot.'
       - The default for a new VM is no image.
       - For another image, the VM needs a rebuild. See O(on_image_change).
     type: str

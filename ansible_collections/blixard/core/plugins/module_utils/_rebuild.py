@@ -12,34 +12,47 @@ from typing import Callable
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._image_catalog import NOT_PULLED, pull
+from ansible_collections.blixard.core.plugins.module_utils._text import mib
 
 _REBUILD = "VmService/RebuildVm"
 _OFF = ("stopped", "stopping", "failed")
+_SEPARATE_OPTIONS = ("deletion_protection", "pool")
+"""Options whose change can forbid a rebuild that the dry run has accepted."""
+_SECOND_START = "only at the second start"
+"""Marks the daemon's warning about a first static address, which does not apply to a new root disk."""
 
 
-def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dict], dict]) -> dict:
+def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dict, bool], dict]) -> dict:
     """Rebuild the VM and return the task's result.
 
-    :param apply: makes the VM match some options, apart from a change of the image.
+    :param apply: makes the VM match some options, apart from a change of the image. Its flag asks for a dry run.
     """
     image = params["image"]
     if params["state"] == "paused":
         raise ApiError("invalid_argument", "a rebuild cannot be combined with state=paused", field="state")
     # The other options come first, so that the new guest boots with the task's user data and disk size.
     step = dict(params, image=None, state="present", wait=True, wait_for=None, wait_for_console=None)
-    result = apply(step)
+    result = apply(step, True)
+    for option in _SEPARATE_OPTIONS:
+        if f"update {option}" in result["actions"]:
+            raise ApiError("invalid_argument", "cannot change along with a rebuild: use a separate task", field=option)
+    warnings = _check(client, params, result["vm"], check_mode)
+    if not check_mode:
+        result = apply(step, False)
     vm = result["vm"]
     request = {"name": vm["spec"]["name"], "image": image}
     was_on = vm["status"]["state"] not in _OFF and vm["power"] != "stopped"
     state = "started" if was_on and params["state"] == "present" else params["state"]
     try:
-        warnings = _check(client, request, result, check_mode)
-        result.update(changed=True, warnings=[*result.get("warnings", ()), *warnings], old_disk="")
+        if result["changed"] and not check_mode:  # new user data or memory changes the warnings
+            warnings = _check(client, params, vm, check_mode)
+        kept = [text for text in result.get("warnings", ()) if _SECOND_START not in text]
+        result.update(changed=True, warnings=[*kept, *warnings], old_disk="")
         if not check_mode:
             if vm["status"]["state"] != "failed":
-                apply(dict(step, state="stopped"))
+                apply(dict(step, state="stopped"), False)
             result["old_disk"] = _commit(client, request, was_on)
-            last = apply(dict(params, state=state))
+            last = apply(dict(params, state=state), False)
             result.update({key: last[key] for key in ("vm", "node", "console_line", "waited")})
     except ApiError as error:
         error.partial = result
@@ -52,18 +65,19 @@ def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dic
     return dict(result, actions=[*result["actions"], "rebuild"], reboot_required=False, msg=message)
 
 
-def _check(client: Client, request: dict, result: dict, check_mode: bool) -> list[str]:
+def _check(client: Client, params: dict, vm: dict, check_mode: bool) -> list[str]:
     """Raise any refusal while the guest still runs, and return the warnings."""
-    dry_run = dict(request, dry_run=True)
+    dry_run = {"name": vm["spec"]["name"], "image": params["image"], "dry_run": True}
+    if params["disk"] is not None:
+        dry_run["assumed_disk_mib"] = mib("disk", params["disk"])
     try:
         return client.call(_REBUILD, dry_run)["warnings"]
     except ApiError as error:
         if check_mode:
-            grows_first = error.field == "spec.disk_mib" and "update disk_mib" in result["actions"]
-            return [] if grows_first else error.check_mode_result(request["name"])["warnings"]
+            return error.check_mode_result(dry_run["name"])["warnings"]
         if error.reason != NOT_PULLED:
             raise
-    pull(client, request["image"])
+    pull(client, params["image"])
     return client.call(_REBUILD, dry_run)["warnings"]
 
 

@@ -83,7 +83,7 @@ def ensure(client, params, check_mode):
     except ApiError as error:
         if error.reason != "rebuild_required" or params.get("on_image_change") != "rebuild":
             raise
-    return rebuild(client, params, check_mode, lambda options: _ensure_settings(client, options, check_mode))
+    return rebuild(client, params, check_mode, lambda options, dry_run: _ensure_settings(client, options, dry_run))
 
 
 def _ensure_settings(client, params, check_mode):

@@ -252,7 +252,8 @@ options:
         VM that was running. The VM keeps its identity, addresses, volumes and backups. The former root disk
         becomes an old disk, to which M(blixard.core.blixard_vm_recover) can return the VM.
       - Only an image with a version causes a rebuild. A VM with snapshots, with deletion protection, or with its
-        root disk in a shared pool is refused.
+        root disk in a shared pool is refused before any option is applied. That check considers the task's O(disk).
+        A change of O(pool) or O(deletion_protection) needs a separate task.
     type: str
     choices: [fail, rebuild]
     default: fail
