@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.clusters.lab import Lab
 from tests.support.waiting import wait_until
-from tests.system.lab.host_network.hosts import BRIDGE, NetworkHost, lan_router
+from tests.system.lab.host_network.hosts import BRIDGE, Devices, NetworkHost, lan_router
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)]
 
@@ -120,3 +120,21 @@ iface host0 inet6 static
     for route in (f"default via {router}", f"100.0/24 via {router}", "default via 2001:db8::1"):
         assert f"{route} dev br0" in routes
     assert "changed=0" in host.play([BRIDGE])
+
+
+def test_setting_that_networkd_ignores_is_rolled_back(lab: Lab) -> None:
+    host = NetworkHost(lab, "node2")
+    host.use_ifupdown(f"auto host0\niface host0 inet static\n address {host.address}/24")
+    host.power_cycle()
+
+    def with_route(**keys: int) -> Devices:
+        route = {"Destination": "198.51.100.0/24", "Gateway": host.router, **keys}
+        return [{**BRIDGE, "networkd": {"network": {"Route": [route]}}}]
+
+    before = host.configuration()
+    assert "has invalid settings" in host.play(with_route(Metrik=50), fails=True)
+    assert host.configuration() == before
+
+    host.play(with_route(Metric=50))
+    assert "metric 50" in host.run("ip route show 198.51.100.0/24 dev br0")
+    assert "confirmed the change" in host.run("journalctl -t blixard-host-network")
