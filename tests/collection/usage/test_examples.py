@@ -112,6 +112,9 @@ def create_prerequisites(task: Task, module: str, directory: Path) -> None:
         task("vm_export", name="db1", dest=str(directory / "web1.tar"))
     if module not in MODULES_THAT_CREATE_VMS:
         vm(name="web1", state="started", labels={"tier": "web"})
+    if module == "blixard_deleted_vm":
+        task("vm_retention", keep="1d")
+        task("vm", name="web1", state="absent", force=True)
     if module.startswith("blixard_backup"):
         task("backup", state="initialized")
     task("vms", vms=[{"name": "db1", "node": "*"}])
