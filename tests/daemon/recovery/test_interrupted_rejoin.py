@@ -7,8 +7,10 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.daemon.cluster.rebuild import examine_host
+from blixard.daemon.joining.joiner import Joiner
 from blixard.daemon.joining.rejoin import rejoin
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
@@ -64,8 +66,10 @@ async def test_second_attempt_succeeds(cluster: OperatedCluster) -> None:
     assert renames > 5
 
 
-@pytest.mark.parametrize("obstacle", ["other key", "has started", "token for two"])
-async def test_member_id_is_not_given_away(cluster: OperatedCluster, obstacle: str) -> None:
+@pytest.mark.parametrize("obstacle", ["other key", "has started", "token for two", "relay"])
+async def test_member_id_is_not_given_away(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
     await cluster.add_hosts("node2")
     await (restore := RaftRestore(cluster)).save()
     await restore.restore()
@@ -74,6 +78,13 @@ async def test_member_id_is_not_given_away(cluster: OperatedCluster, obstacle: s
     assert await is_killed(cluster, 0) and "node2" in cluster.state.members
     if obstacle == "other key":
         shutil.rmtree(attempt)
+    elif obstacle == "relay":
+        request_admission, relays = Joiner._request_admission, ("https://relay.invalid",)
+        monkeypatch.setattr(
+            Joiner,
+            "_request_admission",
+            lambda *args: request_admission(*args[:-1], replace(args[-1], relays=relays)),
+        )
     elif obstacle == "has started":
         saved = shutil.copytree(attempt, host.root / "saved")
         await cluster.client.set_member_role("node2", MemberRole.LEARNER)

@@ -89,13 +89,18 @@ EXEMPT = {
         hypervisor/host/domain_dir:_prepare,_unlink hypervisor/host/streaming_disk:discard_copy
         hypervisor/libvirt/live_copy_calls:_prepare_target
         hypervisor/libvirt/snapshots/calls:_discard hypervisor/storage/rbd_bases:upload
-        hypervisor/disks/changes:create_snapshot hypervisor/storage/rbd:create_snapshot
         hypervisor/fake/content:truncate_torn_record,truncate_after_empty_record
-        replication/pieces:add replication/store:load,promote
+        replication/pieces:add
         services/backup/restore_files:_download_image,write_root_as_volume
         services/backup/restore_image:restore_image
         services/importing/extra_disks:_remove_files services/importing/spool:_write
         services/staging/restore_staging:commit,keep_only_volumes,_discard
+    """,
+    "replaces the part of an interrupted snapshot, whose name the domain does not list": """
+        hypervisor/disks/changes:create_snapshot hypervisor/storage/rbd:create_snapshot
+    """,
+    "rolls a lent replica back by its own index, and spares a VM's hard link to the file": """
+        replication/store:load,promote
     """,
     "removes a file whose content has just been merged or copied": """
         hypervisor/fake/changes:merge_changes hypervisor/host/live_disks:remove_overlay
