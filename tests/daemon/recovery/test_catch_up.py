@@ -9,6 +9,9 @@ import shutil
 import pytest
 
 from blixard.hypervisor.contract.backend import DomainState
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.descriptions import FoundData
+from blixard.reconcile.descriptions.store import DescriptionStore
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore
 from tests.support.remedies import advised_commands
@@ -60,6 +63,24 @@ async def test_undeleted_vm_outlives_its_former_retention(cluster: OperatedClust
     await cluster.run("cluster recovery resume")
     await cluster.until(lambda: not cluster.state.deleted_vms)
     await cluster.assert_runs_with("db", data)
+
+
+async def test_no_worker_acts_while_the_scan_fails(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_vm("db")
+    await (restore := RaftRestore(cluster)).save()
+    scan, unexamined = DescriptionStore.scan, []
+
+    async def fail_at_first(store: DescriptionStore, pool: str = "") -> list[FoundData]:
+        if len(unexamined) == 3:
+            return await scan(store, pool)
+        unexamined.append(store._pools.paths.state.vm("db").unexamined)
+        raise BlixardError(Code.UNAVAILABLE, "Input/output error")
+
+    monkeypatch.setattr(DescriptionStore, "scan", fail_at_first)
+    await restore.restore()
+    assert unexamined == [True] * 3
 
 
 async def test_purged_vms_are_told_from_lost_vms(cluster: OperatedCluster) -> None:

@@ -26,6 +26,18 @@ async def test_running_guest_of_an_expired_vm_is_undeleted(cluster: OperatedClus
     assert cluster.read("db") == data
 
 
+async def test_expired_vm_with_a_stopped_domain_stays(cluster: OperatedCluster) -> None:
+    data, host = await cluster.add_vm("db"), cluster["node1"]
+    files = cluster.files("db")
+    await cluster.run("vm stop db --force")
+    await cluster.client.set_vm_retention(60)
+    async with surviving(host, "fake"):
+        await cluster.run("vm delete db")
+    await host.start()
+    assert (await only_entry(cluster)).refusal == "in_use"
+    assert list(map(read_text, files)) == data
+
+
 @pytest.mark.parametrize("refusal", ["newer", "unknown"])
 async def test_replica_without_a_record_stays(cluster: OperatedCluster, refusal: str) -> None:
     replica = await stray_replica(cluster, is_described=refusal == "newer")
