@@ -184,7 +184,9 @@ async def verify(
     ]:
         error = BlixardError(Code.FAILED_PRECONDITION, f"damaged backups: {'; '.join(damaged)}")
         raise CommandError(
-            error, "take a new backup: it rewrites the damaged chunks that the VM still has"
+            error,
+            "take a new backup: it rewrites the damaged chunks that the VM still has. "
+            "If the VM is lost and a bucket has an off-site copy, restore with --store BUCKET",
         )
 
 
