@@ -27,6 +27,10 @@ class RawFile:
         """Open an existing file that has its final size."""
         return await in_thread(lambda: cls(os.open(path, flags)))
 
+    def close(self) -> None:
+        """Close the file, so that a failed job does not keep the space of a deleted file."""
+        self._descriptor.release()
+
     async def allocate(self, extents: Sequence[Extent]) -> bool:
         """Reserve nothing, because every block already has its place."""
         return False

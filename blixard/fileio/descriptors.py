@@ -30,3 +30,11 @@ class SharedDescriptor:
     def fileno(self) -> int:
         """Return the descriptor."""
         return self._fd
+
+    def release(self) -> None:
+        """Close the file now, although a traceback may keep this object for a long time.
+
+        The number stays taken, and later reads and writes fail.
+        """
+        with closing_fd(os.open("/", os.O_PATH)) as placeholder:
+            os.dup2(placeholder, self._fd, inheritable=False)

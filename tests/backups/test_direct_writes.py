@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import socket
 from collections.abc import Sequence
@@ -36,7 +37,8 @@ async def borrow_second_block(writer: DiskWriter) -> tuple[AttachedDisk, Attache
     with writer.lend() as lent:
         assert lent is not None and lent.file is not None
         disk = AttachedDisk(socket.socket(fileno=os.dup(lent.descriptor.fileno())), 0)
-        disk.file = AttachedFile(*lent.file, disk.connection.is_closed)
+        received = SharedDescriptor(os.dup(lent.file.descriptor.fileno()))
+        disk.file = AttachedFile(received, lent.file.mapping, disk.connection.is_closed)
     return disk, disk.file
 
 
@@ -63,6 +65,14 @@ async def test_a_stalled_write_keeps_a_retry_out(
         with pytest.raises(BlixardError, match="still writing"):
             disk.write_blocks(BLOCKS)
         assert not await writer.allocate([])
+
+
+async def test_the_lock_of_a_killed_borrower_ends_with_the_writer(path: Path) -> None:
+    async with qemu_nbd.open_writer(path, SIZE, None) as writer:
+        await writer.allocate([Extent(0, SIZE)])
+        with writer.lend() as lent:
+            fcntl.flock(lent.file.descriptor, fcntl.LOCK_SH)
+    assert preallocation.should_preallocate(path, [Extent(0, SIZE)])
 
 
 async def test_a_flush_covers_direct_writes(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -217,6 +217,9 @@ class _Writer:
                 self._file = None
                 if is_due:
                     self._file = await preallocation.preallocate(self._path, extents)
+                if self._file is not None:
+                    # This descriptor would keep the flock of a borrower that was killed.
+                    self._server.callback(self._file.descriptor.release)
                 await self.start_server()
         return self._file is not None
 

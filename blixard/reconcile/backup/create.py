@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from typing import NamedTuple
 from weakref import WeakValueDictionary
@@ -310,7 +310,7 @@ class _BackupJob:
         async with self._ports.images.hold(vm.image_sha256) as path:
             with storage_errors(path.parent, f"read image {vm.image}"):
                 file = await RawFile.open(path, os.O_RDONLY)
-                with file.lend() as lent:
+                with closing(file), file.lend() as lent:
                     file_backup = contents.FileBackup(lent, file.size_bytes)
                     while file_backup.done_bytes < file.size_bytes:
                         await self._handle.run(lambda store: file_backup.step(store.chunks))

@@ -9,7 +9,7 @@ import hashlib
 import os
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 
@@ -206,8 +206,7 @@ class RestoreWriter:
             await run_file_io(partial(fsync_path, path))
             await stage.save(path, "", checkpoint)
 
-        with file_errors(f"writing {path}"):
-            file = await RawFile.open(path, os.O_RDWR)
+        with file_errors(f"writing {path}"), closing(await RawFile.open(path, os.O_RDWR)) as file:
             await self._transfer(content, file.write_zeros, start, save, file)
 
     async def write_disks(self, stage: StagedRestore, spec: VmSpec) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups.manifest import Image
@@ -61,7 +62,8 @@ async def restore_image(
     async with upload:
         with storage_errors(images.root, "write an image"):
             transfer = Transfer(reserve_space, lambda count: advance(count // 2))
-            await transfer.run(handle, reader, image.content, await in_thread(open_file))
+            with closing(await in_thread(open_file)) as file:
+                await transfer.run(handle, reader, image.content, file)
         await upload.hash_written(
             lambda hashed, _: advance((size_bytes + hashed) // 2 - done_bytes)
         )
