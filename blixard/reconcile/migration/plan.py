@@ -14,6 +14,8 @@ from blixard.model.operation import MigrationWay, OperationRecord, OperationStat
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.vm.plan import is_forced_off
+from blixard.state.catch_up_status import may_lack_newer_copies
+from blixard.state.cluster import ClusterState
 
 _S = OperationState
 
@@ -83,3 +85,8 @@ def should_run_on_target(operation: OperationRecord, vm: VmRecord) -> bool:
     if operation.way is MigrationWay.LIVE:
         return vm.power is not Power.PAUSED
     return vm.power is Power.RUNNING
+
+
+def may_boot(state: ClusterState, vm: VmRecord) -> bool:
+    """Return False if the migration predates a recovery, and the VM may have failed over since."""
+    return not (vm.unexamined and may_lack_newer_copies(state))

@@ -40,7 +40,7 @@ from blixard.model.vm import Power
 from blixard.reconcile.ceph_fencing import prepare_new_clients
 from blixard.reconcile.migration.data_path import Connection, Probed, connect
 from blixard.reconcile.migration.early_probe import EarlyProbe
-from blixard.reconcile.migration.plan import abort_reason, aborted_state
+from blixard.reconcile.migration.plan import abort_reason, aborted_state, may_boot
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.progress import TransferProgress
 from blixard.reconcile.migration.shutdown import shut_down
@@ -511,6 +511,7 @@ class MigrationSource:
         """
         vm = self._latest_vm()
         should_run = vm.power is Power.RUNNING and not (vm.deleting or vm.clone_target)
+        should_run &= may_boot(self._ports.vms.state(), vm)
         can_boot = not await FirmwareFiles.of(self._ports.vms, vm).missing()
         if await self._restore_disks() and should_run and can_boot:
             if await self._has_crashed():

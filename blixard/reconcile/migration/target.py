@@ -41,12 +41,13 @@ from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfe
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration import onto_replica
 from blixard.reconcile.migration.leftovers import admit_incoming, forget_incoming
-from blixard.reconcile.migration.plan import should_run_on_target
+from blixard.reconcile.migration.plan import may_boot, should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
 from blixard.reconcile.vm.migration_files import keep_replica, restore_snapshots
 from blixard.reconcile.vm.permits import renew_migration_permit
+from blixard.reconcile.vm.plan import is_off
 from blixard.state.pools.disks import disks_of
 from blixard.state.vm.addresses import drop_unusable_addresses
 
@@ -158,7 +159,7 @@ class MigrationTarget:
         self._ports.permits.grant(vm.uuid, vm.permit_epoch)
         if operation.way is MigrationWay.RESTART:
             await self._discard_stale_memory(vm)
-        if should_run_on_target(operation, vm):
+        if should_run_on_target(operation, vm) and await self._may_start(vm):
             # If the source never confirmed the migration, its Ceph clients are fenced now.
             await prepare_new_clients(self._ports.vms, vm.uuid, is_guest_off=False)
             renew_migration_permit(self._ports.vms, vm)
@@ -180,6 +181,13 @@ class MigrationTarget:
     async def close(self) -> None:
         """Stop protecting the guest's images from eviction."""
         await self._image_holds.aclose()
+
+    async def _may_start(self, vm: VmRecord) -> bool:
+        """Return whether the guest may boot, or only has to resume."""
+        if may_boot(self._ports.vms.state(), vm):
+            return True
+        observed = await self._ports.vms.backend.observe(vm.uuid)
+        return observed is not None and not is_off(observed)
 
     async def _discard_stale_memory(self, vm: VmRecord) -> None:
         """Destroy the received, paused guest, so that the VM boots instead of resuming.

@@ -172,3 +172,24 @@ async def test_outdated_record_saves_no_files_in_its_former_pool(
     await host.start()
     assert not await FailoverFiles(host.daemon.runtime.vm_loops.ports).save_all("shared")
     assert not directory.exists()
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "step"),
+    [("node2", "node1", "target.keep_replica"), ("node1", "node2", "source.connect")],
+)
+async def test_interrupted_migration_boots_no_guest_while_a_node_is_awaited(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, source: str, target: str, step: str
+) -> None:
+    restore = await saved_with_vm(cluster, source)
+    data = cluster.read("db")
+    with monkeypatch.context() as patch:
+        is_reached = stall(patch, f"migration.{step}")
+        await cluster.client.migrate_vm("db", target, offline=True)
+        await is_reached.wait()
+        await cluster["node1"].power_off()
+    await restore.restore()
+    assert (cluster.vm("db").node, cluster.vm("db").state) == ("node1", "stopped")
+    await restore.bring_back("node2")
+    await cluster.run("cluster recovery restore-vms")
+    await cluster.assert_runs_with("db", data)
