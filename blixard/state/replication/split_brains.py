@@ -85,10 +85,12 @@ _message_cache = _MessageCache()
 
 
 def _message(old: OldDiskRecord, found_at_ms: int) -> str:
-    result = TWO_WRITERS if old.has_no_files else f"old disk {old.id} has those writes"
+    until = f"{_to_datetime(found_at_ms):%Y-%m-%d %H:%M:%S}"
+    if old.has_no_files:
+        return f"split brain: the guest also ran on {old.node} until {until} UTC, and {TWO_WRITERS}"
     return (
         f"split brain: after its failover the guest kept running on node {old.node} until "
-        f"{_to_datetime(found_at_ms):%Y-%m-%d %H:%M:%S} UTC, and {result}"
+        f"{until} UTC, and old disk {old.id} has those writes"
     )
 
 
