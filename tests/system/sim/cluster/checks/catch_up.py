@@ -59,5 +59,9 @@ class CatchUpCheck(Check):
             domains = world[node].domains
             if uuid not in domains.active() or domains.records[uuid].boots != boots:
                 world.fail("a recovery has ended a guest", self.lost.vms[uuid].name)
+        for uuid, transfers in self.lost.backup_transfers.items():
+            if uuid not in self._kept:
+                for forgotten in transfers[len(state.backup_transfers.get(uuid, ())) :]:
+                    world.ownership.forget_transfer(uuid, forgotten.source)
         for data in state.catch_up.undecided:
             world.fail("a recovery needs a decision", data.reason)

@@ -50,6 +50,13 @@ class TenantData(Check):
             detail = f"{tenant} has used backup {backup_id} of {owner}"
             self.world.fail("a tenant uses another's backup", detail)
 
+    def forget_transfer(self, uuid: str, former_tenant: str) -> None:
+        """Apply the limit in docs/operations/catch-up.md to the backups of a purged VM."""
+        for backup in self.world.data.losses.backups.values():
+            if backup.uuid == uuid:
+                self._backup_owners[backup.id] = ""
+                self._give(former_tenant, backup.versions)
+
     def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
         caller, backups = tenant_of(command.principal), self.world.data.losses.backups
         if after.vms is not before.vms or after.volumes is not before.volumes:
