@@ -18,6 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import SnapshotState, VmState
 from blixard.model.vm_recovery import RebuildVm, RecoverVm, ReturnToOldDisk
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import access_blocker
 from tests.system.sim.cluster.checks.versions import BLANK, IMAGE, Versions
 
 LEASE_SECONDS = 30
@@ -46,7 +47,7 @@ class AcceptedLosses:
         self.kept_stagings: list[tuple[str, str]] = []
         """The node and ID of the replaced files of each live restore whose host was lost."""
         self.orphaned: set[str] = set()
-        """The UUIDs of the disks that a removed node was creating, which a shared pool may keep."""
+        """The UUIDs of the disks that a removed node was creating, or that no node could reach."""
         self._requested_at: dict[object, float] = {}
         self._saved: dict[object, Saved] = {}
         self._reverts: dict[str, dict[str, Iterable[int]]] = {}
@@ -171,7 +172,8 @@ class AcceptedLosses:
     def _remove_node(self, node: str, before: ClusterState, after: ClusterState) -> None:
         """The VMs that survive the loss of their node continue from an old disk or a replica."""
         for vm in before.vms_on(node):
-            if vm.uuid not in after.vms and vm.report.state is VmState.CREATING:
+            is_cut_off = all(access_blocker(before, [vm.location.pool], n) for n in after.nodes)
+            if vm.uuid not in after.vms and (vm.report.state is VmState.CREATING or is_cut_off):
                 self.orphaned.add(vm.uuid)
             if (moved := after.vms.get(vm.uuid)) is None or vm.location.is_shared:
                 continue
