@@ -215,7 +215,8 @@ def find_stale(vms: Path) -> list[Staging]:
             age = time.time() - (path / _COMPLETE_MARKER).stat().st_mtime
         except FileNotFoundError:
             age = STALE_SECONDS
-        if age >= STALE_SECONDS and not (path / _KEEP_MARKER).exists():
+        # A marker is dated in the future if the clock has been set back since.
+        if abs(age) >= STALE_SECONDS and not (path / _KEEP_MARKER).exists():
             stale.append(Staging(vms, path.name.removeprefix(_PREFIX)))
     return stale
 
