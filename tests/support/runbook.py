@@ -6,6 +6,7 @@ import asyncio
 import re
 import shlex
 import shutil
+import time
 
 from blixard.daemon.cluster.recovery_prompts import run_recovery
 from blixard.daemon.joining.rejoin import rejoin
@@ -46,6 +47,7 @@ async def _run_line(cluster: OperatedCluster, line: str, node: str) -> None:
     host = cluster[node]
     line = line.removeprefix("sudo ").replace("/var/lib/blixard", str(host.data_dir))
     line = re.sub(r" /?(safe/pki|cluster\.state)", rf" {cluster.root}/\1", line)
+    line = line.replace("$(date +%s)", str(int(time.time())))
     match shlex.split(line, comments=True):
         case ["blixard", *arguments]:
             if arguments[:3] == ["cluster", "recovery", "plan"]:
