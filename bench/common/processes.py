@@ -82,6 +82,16 @@ def peak_rss_mib(pid: int) -> float:
     return int(peak.split()[1]) / KIB_PER_MIB
 
 
+def total_peak_rss_mib(root: int) -> float:
+    """Return the sum of the peak RSS of a process and of the programs that it runs.
+
+    Between fork and exec, a child reports its parent's memory, which must not count twice.
+    """
+    commands = {pid: Path(f"/proc/{pid}/cmdline").read_bytes() for pid in tree(root)}
+    programs = [pid for pid, command in commands.items() if command != commands[root]]
+    return sum(map(peak_rss_mib, [root, *programs]))
+
+
 def reset_peak_rss(pid: int) -> None:
     """Reset a process's peak RSS to its current RSS."""
     Path(f"/proc/{pid}/clear_refs").write_text("5")

@@ -17,6 +17,7 @@ from bench.common.processes import (
     peak_rss_mib,
     reset_peak_rss,
     total_cpu_seconds,
+    total_peak_rss_mib,
     tree,
 )
 from bench.common.tools import conda_program
@@ -50,7 +51,7 @@ def measure_memory(daemon: int, job: Job) -> Figures:
     for pid in tree(daemon):
         reset_peak_rss(pid)
     before, peaks = peak_rss_mib(daemon), list[float]()
-    _poll_during(job, lambda: peaks.append(sum(map(peak_rss_mib, tree(daemon)))))
+    _poll_during(job, lambda: peaks.append(total_peak_rss_mib(daemon)))
     return {"memory_mib": max(peaks) - before}
 
 

@@ -8,7 +8,14 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.common.processes import peak_rss_mib, reset_peak_rss, thread_seconds, tree, usage
+from bench.common.processes import (
+    peak_rss_mib,
+    reset_peak_rss,
+    thread_seconds,
+    total_peak_rss_mib,
+    tree,
+    usage,
+)
 
 MIB = 2**20
 # A parent with a child; each reports that it has started, and runs until its input ends.
@@ -45,6 +52,18 @@ def test_child_processes_are_included(parent: subprocess.Popen[bytes]) -> None:
     assert both.rss_mib > child.rss_mib + 32
     assert 64 < both.pss_mib <= both.rss_mib
     assert both.cpu_seconds > 0
+    assert total_peak_rss_mib(parent.pid) > peak_rss_mib(parent.pid) + 32
+
+
+def test_a_child_before_exec_adds_no_peak_memory() -> None:
+    program = f"import os; held = b'x' * 64 * {MIB}; os.fork() and print('up'); os.read(0, 1)"
+    with subprocess.Popen(
+        [sys.executable, "-uc", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"up\n"
+        assert peak_rss_mib(tree(process.pid)[1]) > 64
+        assert 64 < total_peak_rss_mib(process.pid) < 128
 
 
 def test_an_exited_process_raises_an_error() -> None:
