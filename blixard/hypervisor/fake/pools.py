@@ -34,6 +34,10 @@ class FakePools(FakeDomains):
             await self.reader_lock.end(move.uuid, "a disk is moving to another pool")
         if not await copy_idle_disk(move, on_progress):
             return False
+        if (running := self._records.get(move.uuid)) and running.state is DomainState.RUNNING:
+            # QEMU mirrors the guest's writes up to the pause. The second copy has that effect.
+            await self._save(replace(running, state=DomainState.PAUSED, reason=REASON_MOVING))
+            await copy_idle_disk(move, _proceed)
         if record and record.domain.overlay.path == move.source and is_shared(move.source):
             # A shared disk may name the image directory of another fake node.
             await asyncio.to_thread(write_placeholder, _pivoted(record.domain, move).overlay)
@@ -64,6 +68,10 @@ class FakePools(FakeDomains):
         for snapshot in msgspec.json.decode(metadata, type=list[StoredSnapshot]):
             relocated = relocate_snapshot(snapshot, domain)
             await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
+
+
+async def _proceed(_done: int, _total: int) -> bool:
+    return True
 
 
 def _pivoted(domain: Domain, move: DiskMove) -> Domain:

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import ACTIVE_STATES, Disk, DomainState
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Disk, DomainState, ProgressCallback
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.contract.pools import DiskMove
+from blixard.hypervisor.disks.move import copy_idle_disk
 from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import Layout, pool_root
 from blixard.model.errors import BlixardError, Code
@@ -180,6 +181,24 @@ async def test_running_guest_keeps_every_write_across_moves(host: Host, guest: G
     await host.backend.destroy(uuid)
     guest.check_disks()
     mirror.check(host, guest.domain)
+
+
+@pytest.mark.parametrize("host", ["fake"], indirect=True)
+async def test_fake_guest_keeps_a_write_between_the_copy_and_the_pause(
+    host: Host, guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def copy_and_write(move: DiskMove, on_progress: ProgressCallback) -> bool:
+        is_copied = await copy_idle_disk(move, on_progress)
+        if await guest.state() is DomainState.RUNNING:
+            await guest.write()
+        return is_copied
+
+    monkeypatch.setattr("blixard.hypervisor.fake.pools.copy_idle_disk", copy_and_write)
+    await host.backend.start(guest.domain.uuid)
+    move = guest.move(ROOT, "shared")
+    assert await host.backend.move_disk(move, proceed)
+    await guest.commit(move)
+    guest.check_disks()
 
 
 @pytest.mark.parametrize("state", [DomainState.STOPPED, DomainState.RUNNING])
