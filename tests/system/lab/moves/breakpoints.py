@@ -42,8 +42,12 @@ class HeldMigration:
         operation = self._env.client().migrate_vm(self._vm.spec.name, self._target.name)
         self.operation = operation.id
         if phase is Phase.PREPARING:
-            ticket = f"/run/blixard/permits/{self._vm.uuid}.{operation.id}"
-            wait_until(self._target.path(ticket).exists, "the target is preparing")
+            # The target asks libvirtd before it creates any file, so only its log shows the step.
+            wait_until(
+                lambda: self._target.run("journalctl", "--unit=blixardd", "--lines=100"),
+                "the target is preparing",
+                holds=lambda log: f"operation={operation.id} step=receive" in log,
+            )
             return
         self._transfer()
         if phase is Phase.TRANSFERRING:
