@@ -101,11 +101,9 @@ class LabEnvironment:
         """Create a running, counting VM on one of the first two hosts."""
         name = f"count-{random.randbytes(3).hex()}"
         spec = VmSpec(name=name, image=IMAGE, memory_mib=MEMORY_MIB)
-        self.client().create_vm(spec, power=Power.RUNNING)
+        # A console log from a start on the witness would make a reboot look like a split brain.
+        self.client().create_vm(spec, power=Power.RUNNING, on_node=random.choice(NAMES[:2]))
         self.client().wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=TIMEOUT_SECONDS)
-        vm = self.client().vm(name)
-        if vm.node == WITNESS:
-            self.migrate(vm, NAMES[0])
         return self.client().vm(name)
 
     def migrate(self, vm: Vm, target: str) -> str:
