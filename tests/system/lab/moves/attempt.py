@@ -28,6 +28,7 @@ def attempt(env: LabEnvironment, vm: Vm, cell: Cell) -> Vm:
     source = env.hosts[vm.node]
     target = next(env.hosts[name] for name in NAMES if name not in {WITNESS, vm.node})
     with Logs(env.hosts.values(), vm.uuid) as logs:
+        wait_until(logs.count, "the guest has booted")
         before = boots(logs.read())
         held = HeldMigration(env, vm, source, target)
         try:
