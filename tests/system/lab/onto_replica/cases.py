@@ -105,6 +105,7 @@ def damaged_replica(guest: ReplicatedGuest) -> None:
     target = guest.other_host
     files = target.path(f"{DATA}/standby/{guest.uuid}").glob("disk-*.qcow2")
     with max(files, key=lambda path: path.stat().st_size).open("r+b") as file:
+        assert len(file.read()) > 16 * MIB, "the replica has no data to damage"
         file.seek(8 * MIB)
         file.write(b"damage" * MIB)
     ended = _wait(guest, guest.client.migrate_vm(guest.name, target.name).id)

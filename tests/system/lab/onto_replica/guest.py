@@ -55,14 +55,12 @@ class ReplicatedGuest:
             DiskSpec(volume=f"{name}-data", size_mib=VOLUME_MIB),
             DiskSpec(volume=f"{name}-fixed", size_mib=VOLUME_MIB, read_only=True),
         )
-        protect = Protect(copies=1, every_seconds=86_400)
         spec = VmSpec(
             name=name,
             image=IMAGE,
             memory_mib=MEMORY_MIB,
             disk_mib=ROOT_MIB,
             disks=disks,
-            protect=protect,
         )
         self.uuid = self.client.create_vm(spec, power=Power.RUNNING).uuid
         self.wait_for(WaitCondition.RUNNING)
@@ -78,6 +76,8 @@ class ReplicatedGuest:
             (path, len(content) - VOLUME_MIB * MIB, VOLUME_MIB * MIB, 0xFF)
             for path, content in self._expected.items()
         )
+        # A replica that begins before these writes would stay empty for a day.
+        self.client.update_vm(VmSpec(name=name, protect=Protect(copies=1, every_seconds=86_400)))
 
     @property
     def vm(self) -> Vm:
