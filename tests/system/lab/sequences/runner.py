@@ -63,6 +63,8 @@ def is_blocked_by(step: Step, unfinished: Iterable[Step], error: BlixardError) -
 def _run_step(cluster: Cluster, model: Model, step: Step, unfinished: Sequence[Step]) -> str:
     """Return "ok", "refused" as the model predicts, or "retried" after earlier work had ended."""
     refusal = step.refusal(model)
+    if refusal and any(other.kind() == "move" for other in unfinished):
+        check_all(cluster, model)  # A step can overtake the move that would cause its refusal.
     try:
         step.run(cluster, model)
     except BlixardError as error:
