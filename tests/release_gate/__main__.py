@@ -25,6 +25,8 @@ from tests.support.runner.processes import PYTEST, current_commit, interrupt_on_
 
 DIRECTORY = Path(".cache/release-gate")
 _OPTIONS = ("-p", "tests.release_gate.results", "--verbose", "--capture=no")
+# pytest collects nothing if all tests of a stage have a stored pass.
+_PYTEST_SUCCESS = (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
 _ROW = "{:<15}{:<12}{:>6}{:>9}{:>9}  {:<18}{}".format
 
 T = TypeVar("T")
@@ -123,12 +125,14 @@ class ReleaseGate:
                 _announce(f"{name} cannot run, because its installation has failed")
                 continue
             command = [*PYTEST, *_OPTIONS, f"--stage-results={_file(name).resolve()}"]
-            status = self._execute(name, [*command, *self._arguments(name)])
+            status = self._execute(name, [*command, *self._arguments(name)], _PYTEST_SUCCESS)
             stored = results.load(_file(name))
-            stored.succeeded = status in (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+            stored.succeeded = status in _PYTEST_SUCCESS
             save(_file(name), stored)
 
-    def _execute(self, name: str, command: Sequence[str]) -> int | None:
+    def _execute(
+        self, name: str, command: Sequence[str], success: Sequence[int] = (0,)
+    ) -> int | None:
         if self._stop.is_set():
             return None
         path, started = DIRECTORY / f"{name}.log", time.monotonic()
@@ -136,7 +140,9 @@ class ReleaseGate:
         with path.open("a") as log:
             print(f"\n== {time.strftime('%F %T')}, commit {self._commit}", file=log, flush=True)
             status = run(command, log=log, stop=self._stop)
-        ending = {0: "has ended", None: "was interrupted"}.get(status, "has FAILED")
+        ending = "has ended" if status in success else "has FAILED"
+        if status is None:
+            ending = "was interrupted"
         _announce(f"{name} {ending} after {(time.monotonic() - started) / 60:.1f} minutes")
         return status
 

@@ -67,6 +67,17 @@ def test_only_failed_tests_are_repeated_after_a_fix(checkout: Checkout) -> None:
 
 
 @pytest.mark.slow
+def test_stage_with_only_stored_passes_is_not_announced_as_failed(
+    checkout: Checkout, capsys: pytest.CaptureFixture[str]
+) -> None:
+    checkout.add("a", "")
+    checkout.run()
+    checkout.add("a", "", "test_good")
+    assert checkout.run() == (0, [])
+    assert "FAILED" not in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_ordered_stage_is_repeated_whole(
     checkout: Checkout, capsys: pytest.CaptureFixture[str]
 ) -> None:
