@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 
 from msgspec import UNSET
 
@@ -198,5 +199,10 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     )
     is_whole = ROOT in disk_pools(state, disk) and not disk.is_damaged
     if is_whole and disk.vm in state.vms and state.level >= OLD_DISK_RETURN_LEVEL:
-        remedy += f". To undo the failover instead, recover the VM with --old-disk {disk.id}"
+        # The VM may have failed over again since it left this disk.
+        left_at = datetime.fromtimestamp(disk.at_ms / 1000, UTC)
+        remedy += (
+            f". To undo the failover of {left_at:%Y-%m-%d %H:%M:%S} UTC and all later writes "
+            f"instead, recover the VM with --old-disk {disk.id}"
+        )
     return remedy

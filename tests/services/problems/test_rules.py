@@ -387,6 +387,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_restart_required", "vm/web", "restart web",
      [report(boot_revision=1), vm(config_revision=2)]),
     ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),
+    ("old_disk", "old-disk/1a", "failover of 1970-01-01 00:01:00 UTC",
+     [old_disk(at_ms=60_000, paths=("/a/root.qcow2",))]),
     ("split_brain", "old-disk/1a", "save the data", [old_disk(split_brain_at_ms=2)]),
     ("split_brain", "old-disk/1a", "wait until", [old_disk(split_brain_at_ms=2, paths=())]),
     ("migration_waiting", "operation/2b", "bring back n2",
