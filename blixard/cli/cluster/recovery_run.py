@@ -255,7 +255,7 @@ class SiteRecovery:
         vm = await self._client.vm(name)
         for drive, disc in (("cdrom", vm.spec.cdrom), ("drivers", vm.spec.drivers)):
             if disc and await self._is_image_lost(disc):
-                await self._client.update_vm(VmSpec(name=name), update_mask=[drive])
+                await self._eject(name, drive)
                 self._record(name, f"ejected the lost image {disc}")
         if vm_steps.needs_base_image(vm, await self._client.pools()):
             async with self._image_locks[vm.image]:
@@ -267,6 +267,25 @@ class SiteRecovery:
             await self._client.restore_vm_firmware(name, backup=point.id, store=point.store)
             self._record(name, f"restored the firmware state from {describe_point(point)}")
             await self._wait(name, WaitCondition.DEFINED)
+
+    async def _eject(self, name: str, drive: str) -> None:
+        """Empty a drive as soon as the VM's restore or failover admits the change.
+
+        Waiting for the VM's definition would not work, because the definition needs the lost image.
+        """
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + self._timeout_seconds
+        while True:
+            is_pending = (await self._client.vm(name)).status.state is VmState.CREATING
+            try:
+                await self._client.update_vm(VmSpec(name=name), update_mask=[drive])
+            except BlixardError as error:
+                is_temporary = is_pending and error.code is Code.FAILED_PRECONDITION
+                if not is_temporary or loop.time() >= deadline:
+                    raise
+            else:
+                return
+            await asyncio.sleep(POLL_SECONDS)
 
     async def _is_image_lost(self, key: str) -> bool:
         return vm_steps.is_image_lost(self._site, key, await self._client.images())

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import dataclasses
 import shutil
+from typing import Any
 
 import pytest
 
+from blixard.client import AsyncClient
 from blixard.model.vm_backup import backup_id
 from blixard.reconcile.backup.create import take_backup
+from blixard.reconcile.vm.restore import install_restored_files
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.clusters.site import tree_state
 from tests.support.runbook import command_blocks, run_blocks
+from tests.support.vm.installer import installer_iso
 
 pytestmark = pytest.mark.slow
 
@@ -102,3 +107,33 @@ async def test_recovery_does_not_mistake_a_vm_for_its_successor(
     assert (cluster.vm("db").uuid, cluster.read("db")) == (backup.uuid, data)
     if "rename" in change:
         await cluster.assert_runs_with("db-old", old_data)
+
+
+async def test_recovery_ejects_a_lost_image_after_a_slow_restore(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (cluster.root / "setup.iso").write_bytes(installer_iso(b""))
+    await cluster.client.upload_image(cluster.root / "setup.iso", "setup", "1")
+    await cluster.add_vm("desk", "--cdrom setup")
+    await cluster.run("vm backup create desk")
+    await save_state(cluster)
+    # With the former node name, the restore itself would leave the drive empty.
+    cluster["node1"].settings["node.name"] = "spare"
+    await restore_state_on_new_host(cluster)
+    update_vm, may_install = AsyncClient.update_vm, asyncio.Event()
+
+    async def install_later(*arguments: Any) -> None:
+        await may_install.wait()
+        await install_restored_files(*arguments)
+
+    async def update_first(*arguments: Any, **options: Any) -> object:
+        try:
+            return await update_vm(*arguments, **options)
+        finally:
+            may_install.set()
+
+    monkeypatch.setattr("blixard.reconcile.vm.steps.install_restored_files", install_later)
+    monkeypatch.setattr(AsyncClient, "update_vm", update_first)
+    output = await cluster.run("cluster recovery restore-vms --hosts-are-off")
+    assert "ejected the lost image setup" in output
+    assert cluster.vm("desk").state == "running"
