@@ -17,6 +17,8 @@ STATE = ROOT / ".cache" / "real-host"
 TIMEOUT_SECONDS = 3600
 """The host's CPU is emulated, and this machine may be busy."""
 SAMPLE_SECONDS = 45
+STOP_NFS_SERVER = "systemctl stop nfs-server nfsdcld"
+"""Without the server, nfsdcld logs errors in a loop, which nearly stops the host's clock."""
 _INTERRUPT_FLAG = 0x200
 
 

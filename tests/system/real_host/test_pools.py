@@ -10,6 +10,7 @@ from blixard.client import Client
 from blixard.model.pool import PoolSpec
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.real_host import (
+    STOP_NFS_SERVER,
     TIMEOUT_SECONDS,
     RealHost,
     await_guest,
@@ -46,7 +47,7 @@ def guest(host: RealHost, client: Client, vm: str) -> Iterator[str]:
     client.wait_vm("on-nfs", (WaitCondition.ABSENT,), timeout_seconds=SECONDS)
     assert host.run("find /srv/pool -name '*.qcow2'") == ""
     client.delete_pool("nfs")
-    host.run("umount /mnt/pool && systemctl stop nfs-server")
+    host.run(f"umount /mnt/pool && {STOP_NFS_SERVER}")
 
 
 def problem(client: Client) -> str:
@@ -74,7 +75,7 @@ def test_a_volume_moves_to_nfs_and_back(
 def test_a_stopped_nfs_server_stalls_nothing_else(
     host: RealHost, client: Client, vm: str, guest: str
 ) -> None:
-    host.run("systemctl stop nfs-server")
+    host.run(STOP_NFS_SERVER)
     # QEMU then has a read under way, which hangs until the server returns.
     in_guest(client, guest, "dd if=/dev/vda of=/dev/null bs=1M >/dev/null 2>&1 &")
     wait_until(lambda: "does not respond" in problem(client), "the pool is reported", SECONDS)

@@ -10,6 +10,7 @@ import pytest
 from blixard.client import Client
 from blixard.model.vm import WaitCondition
 from tests.support.clusters.real_host import (
+    STOP_NFS_SERVER,
     TIMEOUT_SECONDS,
     RealHost,
     await_guest,
@@ -60,7 +61,7 @@ def test_a_running_vm_is_backed_up_to_nfs(host: RealHost, client: Client, vm: st
         client.restore_vm(vm, backup=backup.id, new_name="restored")
         client.wait_vm("restored", (WaitCondition.DEFINED,), timeout_seconds=900)
     finally:
-        host.run("umount /mnt/nas && systemctl stop nfs-server")
+        host.run(f"umount /mnt/nas && {STOP_NFS_SERVER}")
     volume = host.run("virsh domblklist restored | awk '$1 == \"vdc\" { print $2 }'")
     read = f"qemu-img dd -O raw bs=512 count=1 if={volume} of=/run/sector && head -n1 /run/sector"
     assert host.run(read) == MARKER
