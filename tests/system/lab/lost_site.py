@@ -18,6 +18,7 @@ from blixard.model.offsite import OffsiteCopySpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import Lab
+from tests.support.clusters.site import tree_state
 from tests.support.programs.daemon import ROOT
 from tests.support.storage.ceph import Ceph, rbd_pool_spec
 from tests.support.storage.s3 import ACCESS_KEY, PREFIX, SECRET_KEY, Bucket
@@ -184,6 +185,13 @@ class LabSite:
             for vm in vms
             if vm.spec.pool
         }
+
+    def store_files(self) -> dict[Path, tuple[int, int]]:
+        """Return the size and the modification time of the store's files and directories."""
+        files = tree_state(self.store)
+        # The running site's periodic host check creates and removes a lease in this directory.
+        del files[self.store / "work"]
+        return files
 
     def bucket_objects(self) -> dict[str, object]:
         """Return the checksum and the modification time of each object in the bucket."""

@@ -16,7 +16,6 @@ import pytest
 from blixard.model.errors import BlixardError
 from blixard.model.vm import VmState, WaitCondition
 from tests.support.clusters.lab import Lab
-from tests.support.clusters.site import tree_state
 from tests.support.storage.ceph import Ceph
 from tests.support.storage.s3 import Bucket, s3_server
 from tests.support.waiting import wait_until
@@ -50,7 +49,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabSite]:
 
 def test_rehearsal_leaves_the_running_site_unchanged(site: LabSite) -> None:
     checksums = site.checksums("node1")
-    bucket, pool, store = site.bucket_objects(), site.pool_objects(), tree_state(site.store)
+    bucket, pool, store = site.bucket_objects(), site.pool_objects(), site.store_files()
     blocked = blocklist(site.ceph)
     refusal = site.play("recover_site", {"node1": "node1"}, REHEARSAL, fails=True)
     assert "is not a rehearsal" in refusal
@@ -72,7 +71,7 @@ def test_rehearsal_leaves_the_running_site_unchanged(site: LabSite) -> None:
 
     assert site.bucket_objects() == bucket
     assert site.pool_objects() == pool
-    assert tree_state(site.store) == store
+    assert site.store_files() == store
     assert blocklist(site.ceph).keys() <= blocked.keys()
 
 
