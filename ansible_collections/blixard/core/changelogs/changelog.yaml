@@ -674,6 +674,140 @@ releases:
         name: nfs_mounts
         namespace: null
     release_date: '2027-01-01'
+  0.18.0:
+    changes:
+      bugfixes:
+      - blixard inventory plugin - ``ansible_host`` is never the unreachable address
+        on the network ``user``.
+      - blixard_backup, blixard_backup_info - with ``tenant``, a restore or a list
+        of files no longer chooses another tenant's backup of the same name.
+      - blixard_device_class - a serial number that YAML has read as a number causes
+        a warning.
+      - blixard_vm - the first example creates a VM that SSH can reach, and the Windows
+        example needs no image.
+      - blixard_vm, blixard_vms - a Talos configuration that is given as a mapping
+        no longer gets the ``#cloud-config`` header, which made Talos ignore it. An
+        existing VM is reported as changed once.
+      - blixard_vm_import - do not send the zeros of an uncompressed archive.
+      - blixard_vm_import, blixard_vm_adopt - keep the guest's addresses, SSH host
+        keys, passwords and interface names.
+      - blixard_vms - ``purge`` with an empty list and no tenant fails if the selector
+        matches the VMs of several tenants. It used to delete the VMs of the tenant
+        ``default``.
+      - blixard_vms - a set no longer takes over a VM that has a key of ``selector``
+        with another value.
+      - host_network role - keep the IPv6 settings, the names of NICs, and the addresses
+        and routes of other programs.
+      - host_network role - roll back a difference in addresses, routes or DNS that
+        the inventory did not ask for.
+      - live_import role - send no zeros, and warn about the snapshots whose revert
+        removes the source VM's lock.
+      - live_import role - wait for an address by default if the source VM's guest
+        agent reports one.
+      - node role - in a host shutdown, Ceph from cephadm, WireGuard and similar local
+        services stop only after the guests.
+      - roles - work with ansible-core before 2.19. The oldest supported version is
+        now 2.16.
+      - rolling_migration role - ``-e blixard_without_majority=false`` no longer skips
+        the quorum checks.
+      - rolling_migration role - a host that is worse than before its turn stays cordoned,
+        and ends the run.
+      - rolling_migration role - a host with Ceph daemons waits until Ceph allows
+        them to stop.
+      - rolling_migration role - accept ``blixard_health_timeout`` as text, as ``-e
+        name=value`` passes it.
+      - rolling_migration role - check the quorum again just before each disruptive
+        step.
+      - rolling_migration role - do not report a host that did not come back as rebooted.
+      - rolling_migration role - replicas and high availability recover before the
+        next host's turn.
+      minor_changes:
+      - Add the playbook ``blixard.core.rebuild_cluster``, which rebuilds a cluster
+        without Raft logs or a state backup.
+      - The playbooks ``molecule_create``, ``molecule_converge``, ``molecule_destroy``
+        and ``molecule_prune`` test a role on temporary VMs with Molecule.
+      - blixard_backup - ``state=firmware_restored`` restores a lost TPM state or
+        lost UEFI variables, and keeps the disks.
+      - blixard_image - an image from the catalogue has its requirements in metadata
+        keys that begin with ``blixard.``.
+      - blixard_node - ``admitted_vms`` exempts VMs from a cordon.
+      - blixard_quota - the new limits ``image_size``, ``saved_memory`` and ``devices``.
+      - blixard_restore_pause - return the recovery plan as ``plan``.
+      - blixard_vm - ``backups_from`` gives the backups and old disks of a transferred
+        VM to its new tenant.
+      - blixard_vm - a wait for the guest that times out quotes the last lines of
+        the serial console.
+      - blixard_vm, blixard_vms - ``on_image_change=rebuild`` moves a VM to another
+        image.
+      - blixard_vm, blixard_vms - ``wait_for`` accepts ``cloud_init``, which fails
+        with cloud-init's errors.
+      - blixard_vm, blixard_vms - add ``cloud_init_seed``.
+      - blixard_vm, blixard_vms - add the option ``video``. Every VM now has a video
+        card by default, and ``graphics`` controls only the VNC display.
+      - blixard_vm, blixard_vms - an interface on a bridge or VLAN takes ``static_addresses``
+        and ``gateways``.
+      - blixard_vm_info - return ``status.lost_firmware_state``.
+      - blixard_vm_recreate_disk - add ``firmware_state``, which gives up a lost TPM
+        state or lost UEFI variables.
+      - blixard_vm_snapshot - the option ``max_age`` replaces an old snapshot, or
+        refuses to revert to it. Messages name the age of an existing snapshot, and
+        a different description causes a warning.
+      - brief callback - show tasks whose condition is false only with ``-v``, and
+        hide expected errors of commands.
+      - host_network role - add the type ``nic``, and the options ``primary``, ``ipv6``
+        and ``networkd``.
+      - host_network role - convert netplan and the files of hosting providers and
+        cloud-init, and list all obstacles.
+      - host_network role - show the addresses and routes that a change removes.
+      - node role - skip the setup of an unchanged host, and exempt Blixard's services
+        from needrestart.
+      - node role - with three or more voters, restart a daemon that the quorum needs
+        only with ``blixard_without_majority``.
+      - recover_site role - a task shows which CA the saved keys install.
+      - rolling_migration role - ``blixard_canary`` tests each updated host with temporary
+        guests.
+      - rolling_migration, node, etcd, relay and host_network roles - hold the cluster's
+        maintenance lock during disruptive steps. ``blixard_lock_timeout`` makes a
+        second run wait instead of fail.
+      - verify role - ``blixard_verify_own_image`` boots an image of the cluster or
+        the catalogue on every host.
+      release_summary: Safer rolling reboots, VM rebuilds, static addresses, and the
+        rebuild of a cluster without a state backup.
+    fragments:
+    - 0.18.0.yml
+    - ceph-wait.yml
+    - everyday-vms.yml
+    - firmware-state.yml
+    - guest-boot.yml
+    - health-gate.yml
+    - imported-guests.yml
+    - maintenance-lock.yml
+    - ownership.yml
+    - rebuild-cluster.yml
+    - recovery-plan.yml
+    - role-tests.yml
+    - shutdown-order.yml
+    - snapshot-age.yml
+    - stock-hosts.yml
+    - talos.yml
+    - video-card.yml
+    modules:
+    - description: Get a Blixard cluster's permission to take hosts down
+      name: blixard_maintenance_lock
+      namespace: ''
+    - description: Compare the health of a Blixard node with an earlier state
+      name: blixard_node_health_info
+      namespace: ''
+    - description: List everything that a tenant of a Blixard cluster owns
+      name: blixard_tenant_info
+      namespace: ''
+    - description: Restore or purge data in the trash of a Blixard node
+      name: blixard_trash
+      namespace: ''
+    - description: List the trash of a Blixard node
+      name: blixard_trash_info
+      namespace: ''
+    release_date: '2027-01-02'
   0.2.0:
     changes:
       minor_changes:

@@ -1,3 +1,0 @@
----
-minor_changes:
-  - blixard_restore_pause - return the recovery plan as ``plan``.
