@@ -110,7 +110,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 22
+FEATURE_LEVEL = 23
 """The newest feature level that this version supports. A level's rules never change."""
 
 
