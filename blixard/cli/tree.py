@@ -108,9 +108,9 @@ _BACKUP = Group(
 )
 _OLD_DISK = _group(
     "old-disk",
-    """Manage the disks that a failover left on the old host.
+    """Manage the disks that a failover or a rebuild left behind.
 
-    An old disk may contain writes that never reached the replica. Blixard keeps it until you
+    An old disk may contain writes that no other copy of the VM has. Blixard keeps it until you
     delete it.
     """,
     *_commands("replication.failover", "list delete"),
@@ -232,7 +232,7 @@ _BMC = _group(
     "bmc",
     """Manage the BMCs that confirm that a failed host is off.
 
-    See docs/operations/bmc.md.
+    See docs/guides/high-availability.md.
     """,
     *_commands("cluster.bmc", "set list check delete"),
 )
@@ -240,7 +240,7 @@ _LOCK = _group(
     "lock",
     """Manage the lock that permits taking hosts down.
 
-    See docs/operations/maintenance-lock.md.
+    See docs/guides/drain.md.
     """,
     *_commands("cluster.maintenance", "show acquire renew release"),
 )
@@ -315,10 +315,12 @@ _CLUSTER = Group(
 )
 _OPERATION = _group(
     "operation",
-    """Follow and cancel migrations and drains.
+    """Follow and cancel migrations, backups and other operations.
 
-    An operation is a long-running task of the cluster. The operation continues after the command
-    that started it has exited. See docs/guides/live-migration.md.
+    An operation is a long-running task of the cluster, such as a migration, drain, backup, restore,
+    restore drill or off-site run. A migration or drain continues after the command that started it
+    has exited. A backup or restore does so only with --detach. See docs/guides/live-migration.md
+    and docs/guides/backups.md.
     """,
     *_commands("migration.operation", "list show follow cancel resolve"),
 )
@@ -378,8 +380,7 @@ _RELAY = Group(
     """Run a relay that connects nodes behind NAT.
 
     A relay forwards encrypted packets between nodes that cannot reach each other directly. The
-    relay runs on a host that all nodes can reach, and needs no daemon. See
-    docs/operations/relay.md.
+    relay runs on a host that all nodes can reach, and needs no daemon. See docs/guides/nat.md.
     """,
     {"Commands": _commands("cluster.relay", "init run")},
     default="run",

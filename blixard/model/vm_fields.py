@@ -193,7 +193,9 @@ _WITHIN_MAXIMUMS = (
     "immediately within `max_vcpus` and `max_memory_mib`, otherwise at the next start. "
     "CPUs are not removed from a running guest"
 )
-_IO_LIMIT_EFFECT = "immediately; see [disk and network limits](io-limits.md)"
+_IO_LIMIT_EFFECT = (
+    "immediately; see [disk and network limits](vm-settings.md#disk-and-network-limits)"
+)
 
 FIELDS: tuple[Field, ...] = (
     Field(
@@ -246,7 +248,7 @@ FIELDS: tuple[Field, ...] = (
         change=Change.NEVER,
         default_text="no image",
         module_notes="For another image, the VM needs a rebuild. See O(on_image_change).",
-        takes_effect="only through a [rebuild](golden-images.md#rebuild-a-vm)",
+        takes_effect="only through a [rebuild](image-catalog.md#rebuild-a-vm)",
         maximum=160,
         group=Group.STORAGE,
         kind=Kind.IMAGE,
@@ -330,7 +332,9 @@ FIELDS: tuple[Field, ...] = (
         redefines=True,
         changes_from_level=2,
         group=Group.NETWORK,
-        takes_effect="immediately, but [static addresses](static-addresses.md) at the next start",
+        takes_effect=(
+            "immediately, but [static addresses](networks.md#static-addresses) at the next start"
+        ),
     ),
     Field(
         name="hostname",
@@ -943,8 +947,8 @@ FIELDS: tuple[Field, ...] = (
         example="[192.0.2.53]",
         change=Change.REBOOT,
         takes_effect=(
-            "at the next start, if the VM has a [static address](static-addresses.md). Otherwise "
-            "they cannot be changed"
+            "at the next start, if the VM has a [static address](networks.md#static-addresses). "
+            "Otherwise they cannot be changed"
         ),
         maximum=3,
         since_level=DNS_SERVERS_LEVEL,

@@ -32,7 +32,7 @@ from tests.support.vm.backups import (
 
 pytestmark = [pytest.mark.slow, pytest.mark.programs]
 
-GUIDE = ROOT / "docs/guides/backup-encryption.md"
+GUIDE = ROOT / "docs/guides/restore.md"
 
 
 @pytest.fixture

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
+import tomllib
 from itertools import chain, count
 from pathlib import Path
 
@@ -73,6 +74,27 @@ def test_every_page_is_in_an_index() -> None:
     assert set(DOCS.rglob("*.md")) - listed == {indexes[0]}
 
 
+def test_redirects_lead_from_removed_pages_to_existing_sections() -> None:
+    redirects = tomllib.loads((ROOT / "scripts/manual/redirects.toml").read_text())
+    assert redirects
+    for old, new in redirects.items():
+        page, _, anchor = new.partition("#")
+        assert not (DOCS / old).exists()
+        assert anchor in {"", *anchors((DOCS / page).read_text())}, new
+
+
+def test_pages_that_the_product_names_exist() -> None:
+    missing = [
+        (file, name, anchor)
+        for directory in ("blixard", "ansible_collections/blixard/core/roles")
+        for file in (ROOT / directory).rglob("*")
+        if file.suffix in {".py", ".yml", ".md"} and "vendor" not in file.parts
+        for name, anchor in re.findall(r"\b(docs/[\w/-]+\.md)(?:#([\w-]+))?", file.read_text())
+        if not (ROOT / name).exists() or anchor not in {"", *anchors((ROOT / name).read_text())}
+    ]
+    assert missing == []
+
+
 def test_readme_and_tutorial_show_the_same_playbook() -> None:
     (playbook,) = re.findall(r"^```yaml\n(.*?)^```", (ROOT / "README.md").read_text(), re.M | re.S)
     assert playbook in (ROOT / "playbooks/first_vm.yml").read_text()
@@ -95,7 +117,8 @@ def source_strings() -> str:
 
 def test_troubleshooting_quotes_exist_in_the_source() -> None:
     known = source_strings()
-    first_cells = re.findall(r"^\| (.+?) \| ", TROUBLESHOOTING, re.MULTILINE)
+    messages = TROUBLESHOOTING.partition("\n## Collect a support archive\n")[0]
+    first_cells = re.findall(r"^\| (.+?) \| ", messages, re.MULTILINE)
     quotes = [quote for cell in first_cells for quote in re.findall(r"`([^`]+)`", cell)]
     assert len(quotes) > 20
     missing = [

@@ -1,4 +1,4 @@
-"""docs/operations/relay.md agrees with the relay's settings, metrics and messages."""
+"""docs/guides/nat.md agrees with the relay's settings, metrics and messages."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from blixard.transport.relay.server.config import RelayConfig
 from blixard.transport.relay.server.metrics import RelayMetrics
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs/operations/relay.md").read_text()
+PAGE = (ROOT / "docs/guides/nat.md").read_text()
 
 
 def rows(heading: str, pattern: str) -> list[str]:
-    section = PAGE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    section = PAGE.partition(f"\n### {heading}\n")[2].partition("\n##")[0]
     return re.findall(pattern, section, re.MULTILINE)
 
 

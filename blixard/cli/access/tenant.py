@@ -37,7 +37,8 @@ async def plan_removal(session: Session, tenant: Tenant) -> None:
     """Show the commands that remove a tenant.
 
     Nothing is changed. The output is a shell script that deletes all data of the tenant, including
-    protected VMs and backups. Review the script before you run it. See docs/operations/tenants.md.
+    protected VMs and backups. Review the script before you run it. See
+    docs/operations/access-control.md.
 
     Examples:
         blixard tenant plan-removal acme

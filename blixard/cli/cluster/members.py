@@ -125,7 +125,7 @@ async def resync(
     """Replace a node's cluster state with another node's.
 
     Use this if 'blixard status' reports that a node's state differs. The node stays a member, and
-    makes its guests match the new state. See docs/operations/diverged-state.md.
+    makes its guests match the new state. See docs/operations/disaster-recovery.md.
 
     Examples:
         blixard cluster resync node3 --from node1
@@ -206,8 +206,7 @@ async def remove(
     The node may be down. The removal is refused if the node has VMs, volumes or the only replica of
     an image. The removal is also refused if the node may hold the last copy of another node's VM:
     it has the only replica, and the VM's own disks are lost or cannot be checked. The error lists
-    what --data-lost would delete and which VMs would be kept. See
-    docs/operations/disaster-recovery.md.
+    what --data-lost would delete and which VMs would be kept. See docs/operations/lost-host.md.
 
     Examples:
         blixard cluster remove node2

@@ -36,7 +36,7 @@ async def support(
     contains names and addresses, but no tokens, keys, passwords or user-data. Nothing is uploaded.
 
     The command requires the role admin, and works without quorum. If this host's daemon is down,
-    the archive describes only this host. See docs/operations/support.md.
+    the archive describes only this host. See docs/operations/troubleshooting.md.
 
     Examples:
         sudo blixard support

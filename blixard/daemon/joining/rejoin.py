@@ -48,7 +48,7 @@ async def _stage(settings: Settings, addresses: Sequence[str], token: str) -> No
         # The cluster advises removing the member, which would delete the records of its VMs.
         why = (
             f"{settings.node.name} is already a member: see 'If a host cannot rejoin' in "
-            "docs/operations/rebuild.md"
+            "docs/operations/disaster-recovery.md"
         )
         raise BlixardError(error.code, why) from error
 

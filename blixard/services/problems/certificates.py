@@ -69,7 +69,7 @@ def _relay_certificates(facts: Facts) -> Iterator[_Certificate]:
     for observed in facts.observations.values():
         for relay in observed.relays:
             expiry_ms[relay.url] = max(expiry_ms.get(relay.url, 0), relay.certificate_expires_at_ms)
-    remedy = "renew the certificate on the relay's host: see docs/operations/relay.md"
+    remedy = "renew the certificate on the relay's host: see docs/guides/nat.md#certificates"
     for url, at_ms in expiry_ms.items():
         yield _Certificate(
             f"relay/{url}", f"the relay {url}", at_ms, RELAY_CERTIFICATE_WARNING_DAYS, remedy

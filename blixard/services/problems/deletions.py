@@ -45,11 +45,12 @@ def _remedy(state: ClusterState, entry: TrashEntry) -> str:
     if entry.refusal is RefusalReason.IN_USE:
         return (
             "find the guest or the program that has the data open, and end it if the data is not "
-            "needed: see docs/operations/trash.md"
+            "needed: see docs/operations/full-disk.md#refusals"
         )
     if entry.is_recorded or (entry.refusal is RefusalReason.NEWER and state.restore_pause):
         return "the records have to catch up with the data: see 'blixard cluster recovery status'"
     return (
-        "check whether the data is needed: see docs/operations/trash.md. If not, run 'blixard "
-        f"trash add {entry.id} --node {entry.node}', which keeps the data for {TRASH_DAYS} days"
+        "check whether the data is needed: see docs/operations/full-disk.md#refusals. If not, "
+        f"run 'blixard trash add {entry.id} --node {entry.node}', which keeps the data for "
+        f"{TRASH_DAYS} days"
     )

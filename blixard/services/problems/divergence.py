@@ -38,7 +38,7 @@ def diverged_states(facts: Facts) -> Iterator[Problem]:
             summary=f"the nodes have different cluster states, and none has a majority: {sides}",
             detail=detail(*groups),
             remedy="choose the node whose state to keep, and copy that state to the other nodes: "
-            "see docs/operations/diverged-state.md",
+            "see docs/operations/disaster-recovery.md#a-nodes-state-differs",
         )
         return
     source = min(agreeing & voters)
@@ -51,7 +51,7 @@ def diverged_states(facts: Facts) -> Iterator[Problem]:
             summary=f"the cluster state on {node} differs from the state on most nodes",
             detail=detail(by_node[node]),
             remedy=f"run 'blixard cluster resync {node} --from {source}'. "
-            "For the causes, see docs/operations/diverged-state.md",
+            "For the causes, see docs/operations/disaster-recovery.md#a-nodes-state-differs",
         )
 
 

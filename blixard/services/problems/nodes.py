@@ -78,7 +78,7 @@ def not_joined(facts: Facts) -> Iterator[Problem]:
             summary=f"node {name} has not joined again since the cluster was recovered",
             detail=f"the node has the VMs {join_names(vms)}" if vms else "",
             remedy=f"join the host again under the name {name}. If the host is lost, recover its "
-            "VMs and remove the node: see docs/operations/disaster-recovery.md",
+            "VMs and remove the node: see docs/operations/lost-host.md",
         )
 
 
@@ -155,8 +155,10 @@ def low_disks(facts: Facts) -> Iterator[Problem]:
                 Severity.WARNING,
                 summary=f"the disk of node {name} is nearly full",
                 detail="; ".join(details),
-                remedy="enlarge the file system, or migrate or delete some of the VMs in "
-                f"'blixard vm list --node {name}'",
+                remedy="enlarge the file system, or look for data that you no longer need in "
+                f"'blixard trash list --node {name}', 'blixard vm deleted --node {name}' and "
+                f"'blixard vm old-disk list --node {name}'. Otherwise migrate some of the VMs in "
+                f"'blixard vm list --node {name}'. See docs/operations/full-disk.md",
             )
 
 

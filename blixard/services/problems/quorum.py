@@ -64,7 +64,7 @@ def _voter_risk(facts: Facts, topology: VoterTopology, critical: list[str]) -> P
         remedy = f"bring back {join_names(missing)} before you shut down another voter"
     elif len(topology.voters) < VOTERS_MIN:
         severity, detail = Severity.INFO, "a cluster with two voters needs both"
-        remedy = "add a third host or a witness: see docs/operations/witness.md"
+        remedy = "add a third host or a witness: see docs/guides/high-availability.md#add-a-witness"
         if candidates := [
             member.name
             for member in facts.members
@@ -114,5 +114,5 @@ def unreachable_relays(facts: Facts) -> Iterator[Problem]:
             summary=f"{join_names(by_node)} cannot use the relay {url}",
             detail=join_reasons(by_node),
             remedy="on the relay's host, run 'systemctl status blixard-relay'. "
-            "docs/operations/relay.md explains each error",
+            "docs/guides/nat.md#troubleshooting explains each error",
         )

@@ -1,7 +1,7 @@
 """Declares what happens to each table's records when VMs, names and tenants change.
 
 Every field of `ClusterState` is in `FATES` or in `UNOWNED`. tests/daemon/recovery/test_tenants.py
-compares the declarations with a cluster, and docs/operations/tenants.md explains them to users.
+compares the declarations with a cluster, and docs/operations/access-control.md explains them.
 """
 
 from __future__ import annotations

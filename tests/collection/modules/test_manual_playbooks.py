@@ -44,7 +44,8 @@ def test_the_cleanup_deletes_only_the_snapshots_of_patches(
 
 
 def test_a_published_version_is_refused_before_the_build(daemon: DaemonProcess, play: Play) -> None:
-    text = example("../guides/golden-images.md", "yaml").replace("name: golden,", "name: tiny,")
+    text = example("../guides/image-catalog.md", "yaml", "Golden images")
+    text = text.replace("name: golden,", "name: tiny,")
     guard = yaml.safe_load(text.partition("- name: Create the builder")[0])[0]["tasks"]
     tasks = [{"block": guard, "vars": {"version": version}} for version in ("9", "1")]
     output = play(tasks, "-i", "localhost,", "-c", "local", BLIXARD_ENDPOINT=daemon.endpoint).stdout

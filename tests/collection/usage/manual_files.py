@@ -9,9 +9,10 @@ from tests.collection.conftest import ROOT
 from tests.collection.usage.shell import Shell
 
 
-def example(page: str, language: str) -> str:
-    """Return the page's first code block in that language."""
-    return (ROOT / "docs/ansible" / page).read_text().split(f"```{language}\n")[1].split("```")[0]
+def example(page: str, language: str, heading: str = "") -> str:
+    """Return the page's first code block in that language, after the heading if one is given."""
+    text = (ROOT / "docs/ansible" / page).read_text().partition(f"# {heading}")[2]
+    return text.split(f"```{language}\n")[1].split("```")[0]
 
 
 def user_shell(home: Path, endpoint: str) -> Shell:

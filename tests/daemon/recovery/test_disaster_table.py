@@ -1,4 +1,4 @@
-"""Each row of the table in disaster-recovery.md, carried out with the commands on that page.
+"""Each row of the table in disaster-recovery.md, carried out with the commands that it links to.
 
 A schedule backs up all VMs every few seconds and keeps one backup, so a backup of a wrong disk
 would displace the only good one. The playbook has its test in tests/system/lab.
@@ -140,7 +140,7 @@ async def lose_all_logs(site: Site, blocks: list[str]) -> None:
         site.destroy_log(name)
     site.write_unsaved(*site.data)
     await run_blocks(cluster, *blocks)
-    _rebuild, rejoin = command_blocks("rebuild.md#without-ansible")
+    _rebuild, rejoin = command_blocks("#rebuild-without-ansible")
     for name in ("node2", "node3"):
         shutil.rmtree(cluster[name].data_dir / "raft")
         await run_blocks(cluster, rejoin.replace("node2", name))
@@ -162,7 +162,7 @@ async def lose_quorum_permanently(site: Site, blocks: list[str]) -> None:
     await site.power_off("node2", "node3")
     site.write_unsaved("app1")
     await run_blocks(site.cluster, *blocks)
-    *failover, removal = command_blocks("#a-node-is-lost")
+    *failover, removal = command_blocks("lost-host.md#recover-the-vms-and-remove-the-node")
     await run_blocks(site.cluster, *failover, removal, removal.replace("node3", "node2"))
 
 
@@ -193,7 +193,9 @@ async def lose_all_hosts_and_storage(site: Site, _playbook: list[str]) -> None:
 
 async def rebuild_site(site: Site, options: str = "") -> None:
     cluster = site.cluster
-    _fetch_from_bucket, restore_state, restore_vms = command_blocks("#without-ansible")
+    _fetch_from_bucket, restore_state, restore_vms = command_blocks(
+        "#recover-a-site-without-ansible"
+    )
     await cluster["node1"].reinstall()
     await run_blocks(cluster, restore_state)
     for name in ("node2", "node3"):

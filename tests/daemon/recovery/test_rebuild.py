@@ -1,4 +1,4 @@
-"""A cluster without logs and without a state backup, rebuilt with the commands in rebuild.md."""
+"""A cluster without logs and without a state backup, rebuilt with the manual's commands."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.state.cluster import ClusterState
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.runbook import command_blocks, run_blocks
 
-REBUILD, REJOIN = command_blocks("rebuild.md#without-ansible")
+REBUILD, REJOIN = command_blocks("#rebuild-without-ansible")
 
 
 async def lose_logs(cluster: OperatedCluster) -> None:

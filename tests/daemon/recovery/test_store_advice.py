@@ -50,7 +50,7 @@ async def save_state(cluster: OperatedCluster) -> None:
 
 async def restore_state_on_new_host(cluster: OperatedCluster) -> None:
     await cluster["node1"].reinstall()
-    await run_blocks(cluster, command_blocks("#without-ansible")[1])
+    await run_blocks(cluster, command_blocks("#recover-a-site-without-ansible")[1])
 
 
 async def test_former_site_only_reads_until_it_takes_over(cluster: OperatedCluster) -> None:

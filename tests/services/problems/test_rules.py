@@ -275,7 +275,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("node_unreachable", "node/n2", "join the host again", [recover_on_n1]),
     ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
     ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),
-    ("node_disk_low", "node/n2", "vm list",
+    ("node_disk_low", "node/n2", "trash list --node n2",
      [put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9))]),
     ("node_memory_low", "node/n2", "top",
      [observe("n2", memory_used_bytes=96, memory_total_bytes=100)]),

@@ -22,7 +22,7 @@ from blixard.services.validation.version_gate import check_levels
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import back_up, expect_error, init, restore
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/io-limits.md"
+GUIDE = Path(__file__).parents[3] / "docs/guides/vm-settings.md"
 NAT = (NicSpec(network="nat"),)
 SETTINGS: dict[str, Any] = dict(zip(io_limits.FIELDS, (100, 500, 50), strict=True))
 LIMITS = IoLimits(disk_mib_per_second=100, disk_iops=500, network_mbit_per_second=50)

@@ -29,8 +29,8 @@ VOLUME = "/dev/disk/by-id/virtio-data"
 IDENTITY = "cat /etc/machine-id /etc/ssh/ssh_host_ed25519_key.pub"
 
 
-def examples(page: str) -> list[Any]:
-    text = (ROOT / "docs/guides" / page).read_text()
+def examples(page: str, heading: str) -> list[Any]:
+    text = (ROOT / "docs/guides" / page).read_text().partition(f"\n## {heading}\n")[2]
     return [yaml.safe_load(block) for block in re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)]
 
 
@@ -75,9 +75,9 @@ class Site:
 
 def test_a_server_keeps_its_address_and_data_through_a_rebuild(tmp_path: Path) -> None:
     subprocess.run([ROOT / "scripts/cloud-image", IMAGE], check=True, stdin=subprocess.DEVNULL)
-    server = examples("static-addresses.md")[0][0][MODULE]
+    server = examples("networks.md", "Static addresses")[0][0][MODULE]
     server |= {"disks": [{"volume": "data", "size": 32}], "user_data": {"runcmd": ["false"]}}
-    build, (rollout,) = examples("golden-images.md")
+    build, (rollout,) = examples("image-catalog.md", "Golden images")
     with namespaced_daemon() as node, Client(endpoint=node.endpoint) as client:
         site = Site(User(node, client), tmp_path)
 

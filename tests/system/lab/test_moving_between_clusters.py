@@ -22,7 +22,7 @@ from tests.system.lab.test_streaming import add_backup_store
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(TIMEOUT_S)]
 
-GUIDE = ROOT / "docs/guides/moving-between-clusters.md"
+GUIDE = ROOT / "docs/guides/live-import.md"
 
 
 @pytest.fixture
@@ -46,7 +46,8 @@ def run_block(lab: Lab, block: str) -> None:
 
 
 def test_vm_keeps_its_identity_and_its_last_writes(lab: Lab) -> None:
-    prepare, switch, finish = re.findall(r"(?ms)^```sh\n(.*?)^```", GUIDE.read_text())
+    section = GUIDE.read_text().partition("\n## Move a VM between clusters\n")[2]
+    prepare, switch, finish = re.findall(r"(?ms)^```sh\n(.*?)^```", section)
     old, new = Host(lab, "node1"), Host(lab, "node2")
     for host in (old, new):
         add_backup_store(host)

@@ -307,6 +307,8 @@ COLLECTION = "ansible_collections/blixard/core/tests/unit/plugins/module_utils/t
 def sentences() -> list[str]:
     """Return the page's sentences and table rows, without its code blocks."""
     page = (ROOT / "docs/operations/access-control.md").read_text()
+    # The last section is a procedure, which tests/daemon/recovery/test_tenants.py carries out.
+    page = page.partition("\n## Review and remove a tenant\n")[0]
     found: list[str] = []
     for block in re.sub(r"^```.*?^```\n", "", page, flags=re.S | re.M).split("\n\n"):
         lines = [line for line in block.strip().splitlines() if not line.startswith("#")]

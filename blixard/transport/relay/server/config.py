@@ -1,4 +1,4 @@
-"""Reads the relay's configuration file. See docs/operations/relay.md for the settings."""
+"""Reads the relay's configuration file. See docs/guides/nat.md for the settings."""
 
 from __future__ import annotations
 

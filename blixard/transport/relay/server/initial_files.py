@@ -24,7 +24,7 @@ _KEY_FILE = "key.pem"
 _METRICS_TOKENS_FILE = "metrics-tokens"
 _RENEWAL = timedelta(days=30)
 _CONFIG = f"""\
-# The settings are described in docs/operations/relay.md. Paths are relative to this file.
+# The settings are described in docs/guides/nat.md. Paths are relative to this file.
 port = {{port}}
 tokens_file = "{TOKENS_FILE}"
 metrics_tokens_file = "{_METRICS_TOKENS_FILE}"

@@ -18,7 +18,7 @@ _Seconds = Annotated[float, msgspec.Meta(gt=0)]
 
 
 class RelayLimits(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The ``[limits]`` table of the relay's configuration. See docs/operations/relay.md."""
+    """The ``[limits]`` table of the relay's configuration. See docs/guides/nat.md."""
 
     bytes_per_second: Annotated[int, msgspec.Meta(ge=0)] = 64 * _MIB
     queue_bytes: Annotated[int, msgspec.Meta(ge=128 * 1024)] = 2 * _MIB

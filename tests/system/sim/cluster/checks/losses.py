@@ -87,7 +87,7 @@ class AcceptedLosses:
             self._remove_node(node, before, after)
 
     def _abandon_live_copy(self, before: ClusterState, earlier: VmRecord, vm: VmRecord) -> None:
-        """Apply the limits in docs/guides/live-restore.md to a VM that has left its node."""
+        """Apply the limits in docs/guides/restore.md to a VM that has left its node."""
         if copy := earlier.live_copy:
             self.kept_stagings.append((earlier.node, copy.replaced_id))
             left_behind = {*copy.volumes} - {disk.volume for disk in vm.spec.disks}
