@@ -108,7 +108,7 @@ _BACKUP = Group(
 )
 _OLD_DISK = _group(
     "old-disk",
-    """Manage the disks that a failover or a rebuild left behind.
+    """Manage the disks left by a failover or a rebuild.
 
     An old disk may contain writes that no other copy of the VM has. Blixard keeps it until you
     delete it.
