@@ -2,7 +2,7 @@
 
 `Cipher` serves an unencrypted store (format 1), and `KeyedCipher` serves an encrypted store (format
 2). docs/reference/backup-format.md specifies both formats, and
-docs/development/decisions/099-backup-encryption-and-file-restore.md explains the design.
+docs/design/backups.md#encryption explains the design.
 """
 
 from __future__ import annotations

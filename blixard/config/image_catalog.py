@@ -23,7 +23,7 @@ _ENTERPRISE_LINUX_CPU_LEVELS = {"9": "x86-64-v2", "10": "x86-64-v3"}
 
 
 def _entry(name: str, version: str, directory: str, image: str, checksum: str) -> CatalogEntry:
-    """Decision 153 lists the sources of the metadata, and what to check for a new entry."""
+    """docs/design/images.md lists the metadata's sources, and what to check for a new entry."""
     user, memory_mib = _USER_AND_MEMORY_MIB[name]
     metadata = {DEFAULT_USER_KEY: user, MIN_MEMORY_KEY: str(memory_mib)}
     if name in {"alma", "rocky"}:

@@ -1,7 +1,7 @@
 """Limits the unsent data in the TCP sockets that carry a live migration's memory.
 
 QEMU counts data as sent once a socket has accepted it. The link must send what is still queued at
-the switchover while the guest is paused. See docs/development/decisions/171-send-queues.md.
+the switchover while the guest is paused. See docs/design/migration.md#send-queues.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Decides whether an imported guest gets a cloud-init seed, and explains the result.
 
-See docs/development/decisions/154-imported-guests.md.
+See docs/design/restores.md#imported-guests.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Once a node's lease has expired, the guard does not feed the watchdog until each killed guest on a
 shared pool has exited, which includes freeing its memory. The rates are extrapolated from
-docs/development/decisions/096-downtime-without-teardown.md.
+docs/design/migration.md#ending-qemu-on-the-source.
 """
 
 from __future__ import annotations

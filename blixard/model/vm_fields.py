@@ -2,7 +2,7 @@
 
 Validation, version gates, diffs, the CLI and the OpenAPI document read this table. From the same
 table, scripts/write-generated writes the options of the Ansible modules, the settings of the web UI
-and the table in the VM guide. ARCHITECTURE.md explains how to add a setting.
+and the table in the VM guide. docs/development/extending.md explains how to add a setting.
 """
 
 from __future__ import annotations

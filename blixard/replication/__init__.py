@@ -1,7 +1,7 @@
 """Replicates a VM's disks to other nodes asynchronously, and stores and verifies the replicas.
 
 Start with `blixard.replication.index` (a replica's files) and `blixard.replication.protocol` (the
-protocol). The rationale is in docs/development/decisions/064-vm-replication.md.
+protocol). The rationale is in docs/design/replication.md#replication.
 
 Replicating one checkpoint proceeds as follows:
 

@@ -2,7 +2,7 @@
 
 A lent disk is written by the migration, but has a rollback point (an internal snapshot of the
 earlier content). The replica therefore stays valid until the migration has committed. See
-docs/development/decisions/098-migration-onto-replica.md.
+docs/design/migration.md#migration-onto-a-replica.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Turns a replica into a VM's own disks, and decides how much is verified beforehand.
 
-See docs/development/decisions/104-failover-verification.md.
+See docs/design/replication.md#verification-after-a-failover.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The rule that returns a VM to an old disk: a failover whose source is not a replica.
 
-See docs/development/decisions/125-return-to-an-old-disk.md.
+See docs/design/replication.md#returning-to-an-old-disk.
 """
 
 from __future__ import annotations

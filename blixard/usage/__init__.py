@@ -1,7 +1,7 @@
 """Samples the CPU, memory, disk and network usage of a node's host and guests, and keeps a history.
 
 Start with `blixard.usage.recorder`. The rationale is in
-docs/development/decisions/090-usage-history.md. Every ten seconds:
+docs/design/monitoring.md#usage. Every ten seconds:
 
 1. The recorder reads the counters of the host (`blixard.usage.host`) and, from the hypervisor
    backend, those of the guests.

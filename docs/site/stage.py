@@ -16,7 +16,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
 INDEX = DOCS / "README.md"
-DECISIONS = DOCS / "development/decisions"
+DESIGN = DOCS / "design"
 # antsibull-docs generates the collection's reference, which replaces its README.
 GENERATED = {ROOT / "ansible_collections/blixard/core/README.md": Path("collection/index.rst")}
 
@@ -87,8 +87,8 @@ def convert(page: Path) -> tuple[str, list[Path]]:
 
 def front_matter(page: Path, *, is_listed: bool) -> str:
     """Return the metadata that exempts a page from the navigation or the search."""
-    # Operators do not need the decisions, which are built only so that links to them work.
-    if page.is_relative_to(DECISIONS):
+    # Operators do not need the design pages, which are built only so that links to them work.
+    if page.is_relative_to(DESIGN):
         return "---\norphan: true\nnosearch: true\n---\n"
     # Pages outside docs/, such as a role's README, need no place in the navigation.
     return "" if page.is_relative_to(DOCS) or is_listed else "---\norphan: true\n---\n"

@@ -69,7 +69,7 @@ def test_links_and_anchors_resolve(page: Path) -> None:
 
 
 def test_every_page_is_in_an_index() -> None:
-    indexes = (DOCS / "README.md", DOCS / "development/decisions/README.md")
+    indexes = (DOCS / "README.md", DOCS / "design/README.md")
     listed = {file for index in indexes for file, _ in links(index)}
     assert set(DOCS.rglob("*.md")) - listed == {indexes[0]}
 

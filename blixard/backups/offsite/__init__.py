@@ -7,5 +7,5 @@ differs, because S3 has no rename with which a lease could fence a writer.
 Start with `copying`. `bucket` opens a bucket and writes objects, `source` reads the store,
 `pruning` deletes packs, `last_check` tells whether anything has changed, and `cluster_state` stores
 backups of the cluster state. The design is explained in
-docs/development/decisions/114-off-site-copies.md.
+docs/design/backups.md#off-site-copies.
 """

@@ -2,7 +2,7 @@
 
 Without the delay, a leader that receives one command at a time would send each member two messages
 per command (the entry, then the new commit index) and receive two responses
-(docs/development/decisions/043).
+(docs/design/consensus.md#batching).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Sets up live migrations in which the two QEMU processes connect directly, with QEMU's own TLS.
 
 Each migration attempt has its own certificate authority, so QEMU on the target accepts only the
-source of that attempt. See docs/development/decisions/095-native-tls-migration.md.
+source of that attempt. See docs/design/migration.md#native-tls.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A sidecar transfers the data, so the daemon's event loop handles only a few control messages per
 second. The image transfer process and the tunnel process are sidecars. The I/O process of a backup
 store is also a sidecar, because the store's mount may hang. For the reasons to use separate
-processes, see docs/development/decisions/040-image-transfer-process.md.
+processes, see docs/design/image-transfer.md#the-transfer-process.
 
 Start reading at `blixard.dataplane.sidecar.supervisor`. A request takes these steps:
 

@@ -10,7 +10,7 @@ order:
 3. After a success, the target calls `keep_replica`. After a failure, the source calls
    `merge_changes`, and the target calls `undefine` and `roll_back`.
 
-See docs/development/decisions/098-migration-onto-replica.md for the reasons.
+See docs/design/migration.md#migration-onto-a-replica for the reasons.
 """
 
 from __future__ import annotations

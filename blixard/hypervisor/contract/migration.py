@@ -2,7 +2,7 @@
 
 The caller keeps this order: `receive` on the target, `send` on the source, transfer of the run
 permit (the exclusive right to run the VM), and only then `start` on the target to resume the guest.
-`undefine` removes an abandoned incoming guest. See docs/development/decisions/052-vm-migration.md
+`undefine` removes an abandoned incoming guest. See docs/design/migration.md
 for the reasons.
 """
 

@@ -2,7 +2,8 @@
 
 qemu-io writes zeros as if they were data, so the qcow2 driver allocates clusters and updates its
 tables. The file driver below detects the zeros, and only reserves the space. Unlike the option
-``preallocation``, this covers just the given extents, and also works for overlays (decision 170).
+``preallocation``, this covers just the given extents, and also works for overlays.
+See docs/design/restores.md#writing-the-disks.
 """
 
 from __future__ import annotations

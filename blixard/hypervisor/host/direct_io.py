@@ -1,6 +1,6 @@
 """Decides whether QEMU opens a disk with O_DIRECT. Every function blocks.
 
-See docs/development/decisions/122-cache-modes.md.
+See docs/design/storage.md#cache-modes.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Turns O_DIRECT off for a file that a running guest has open.
 
 libvirt opens the target of a block copy, and an overlay, with the cache mode of the original disk,
-and has no call to change that mode. See docs/development/decisions/122-cache-modes.md.
+and has no call to change that mode. See docs/design/storage.md#cache-modes.
 """
 
 from __future__ import annotations

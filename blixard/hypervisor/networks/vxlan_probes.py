@@ -2,7 +2,7 @@
 
 A probe is a VXLAN packet with a VNI that no network has. The kernel owns the VXLAN port, so an
 nftables set behind the host's firewall records the arrivals. Probes are not answered: each host
-sends its own. See docs/development/decisions/132-vxlan-probes.md.
+sends its own. See docs/design/networks.md#probing-vxlan-paths.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Enrols Microsoft's 2023 certificates, which succeed the 2011 certificates in OVMF's template.
 
-See docs/development/decisions/108-guest-identity.md.
+See docs/design/guest-hardware.md#secure-boot-certificates.
 """
 
 from __future__ import annotations

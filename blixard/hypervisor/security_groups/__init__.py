@@ -1,6 +1,6 @@
 """Enforces security groups on a host, with nftables.
 
-See decision 102 in docs/development/decisions for the reasons.
+See docs/design/networks.md#security-groups for the reasons.
 
 `blixard.hypervisor.networks.security_policy` defines what a host must enforce. `ruleset` translates
 a policy into nftables commands, and `nftables` loads the commands for the guests' tap devices,

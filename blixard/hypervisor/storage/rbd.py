@@ -1,6 +1,6 @@
 """The storage driver for RBD pools: a raw image in Ceph per disk.
 
-See docs/development/decisions/112-rbd-disks.md.
+See docs/design/storage.md#rbd-pools.
 """
 
 from __future__ import annotations

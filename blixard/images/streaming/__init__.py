@@ -9,5 +9,5 @@ This package runs in the mover, the helper process that transfers images. A read
 3. `blixard.images.swarm.on_demand` fetches the missing chunks ahead of all others. The read returns
    when the transfer has verified and written those chunks.
 
-See docs/development/decisions/097-image-streaming.md.
+See docs/design/image-transfer.md#streaming.
 """

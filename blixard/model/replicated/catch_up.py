@@ -2,7 +2,7 @@
 
 A description is *first-hand* if the node that it assigns the data to has found it with that data.
 Any other description, such as that of a replica, only tells what its writer had seen in the log.
-See docs/development/decisions/167-catch-up.md.
+See docs/design/recovery.md#catch-up.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Descriptions, which are stored with guest data and hold the records that the data belongs to.
 
-See docs/development/decisions/165-descriptions.md.
+See docs/design/recovery.md#descriptions.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 The target *lends* its replica: the migration writes into the replica's files, and the writes are
 rolled back if the migration fails. The source sends only the changed blocks. The source's disks
 become the new replica when the run permit moves. See
-docs/development/decisions/098-migration-onto-replica.md.
+docs/design/migration.md#migration-onto-a-replica.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """

@@ -1,7 +1,7 @@
 """Decides whether a live migration with native TLS compresses the guest's memory. Pure.
 
 Compression helps only while the cores can compress faster than the link can send. See
-docs/development/decisions/119-migration-compression.md.
+docs/design/migration.md#compression.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ Raft witnesses.
 A node keeps a manifest only if it has hashed the complete file itself, or if enough other nodes
 have already confirmed the manifest. An honest node therefore reports only a correct manifest. If
 two nodes report the same manifest, it is correct even if one of the nodes is compromised. See
-docs/development/decisions/066-image-verification.md.
+docs/design/images.md#verification.
 """
 
 from __future__ import annotations

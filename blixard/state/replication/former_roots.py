@@ -1,7 +1,7 @@
 """What a rebuild and the return to a former root disk have in common.
 
 A *former root disk* is an old disk without volumes, which stay with the VM. See
-docs/development/decisions/173-rebuild.md.
+docs/design/vms.md#rebuilding-a-vm.
 """
 
 from __future__ import annotations

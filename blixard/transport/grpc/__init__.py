@@ -2,7 +2,7 @@
 
 Start with `blixard.transport.grpc.server` and `blixard.transport.grpc.handlers`. The public API is
 served by a custom asyncio server (`blixard.transport.grpc.listener`,
-docs/development/decisions/032). The client and the node-to-node code in
+docs/design/transports.md#the-api-server). The client and the node-to-node code in
 `blixard.transport.grpc.peer` use grpc.aio.
 """
 

@@ -1,7 +1,7 @@
 """A gRPC server on asyncio: routes calls to handlers and tracks the connections.
 
 grpc's own server needs twice the CPU time per call, mostly to pass each step of a call from its
-threads to the event loop (docs/development/decisions/032).
+threads to the event loop (docs/design/transports.md#the-api-server).
 """
 
 from __future__ import annotations

@@ -173,7 +173,7 @@ async def test_export_is_a_point_in_time_and_yields_to_a_waiting_reader(
 
 
 async def test_guest_survives_pauses_during_an_export(host: Host) -> None:
-    """QEMU can abort in this situation if the disk has an I/O thread. See decision 118."""
+    """QEMU can abort here if the disk has an I/O thread. See docs/design/storage.md#io-threads."""
     domain = await defined(host, running=True)
     await host.wait_booted(domain)
     await write_as_guest(host, domain, BLOCK, 1, BLOCK)

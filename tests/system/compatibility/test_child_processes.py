@@ -165,7 +165,11 @@ def test_io_process_refuses_numbered_and_unknown_operations(tmp_path: Path) -> N
 
 @pytest.mark.slow
 def test_interfaces_of_the_other_children_are_those_of_the_last_release(tmp_path: Path) -> None:
-    """A child ignores an unknown field. Before you allow a difference, read decision 156."""
+    """A child ignores an unknown field.
+
+    Before you allow a difference, read
+    docs/design/installation.md#child-processes-of-another-version.
+    """
     released, current = (
         json.loads(run_with(program, "-c", PRINT_INTERFACES))
         for program in (install(RELEASES[-1], tmp_path / "earlier"), ROOT)

@@ -283,7 +283,6 @@ PROMISES = {
     "::test_events_of_older_feature_levels_keep_their_old_format",
     "tamper detection is explained": "services/audit/test_audit.py"
     "::test_tampering_is_reported_by_the_api",
-    "[decision 7]": "services/audit/test_audit.py::test_tampering_is_reported_by_the_api",
     "If teams share a token": "collection/modules/test_tenants.py"
     "::test_a_teardown_spares_another_tenant",
     "The API's field `tenant`": "services/access/test_ownership.py"

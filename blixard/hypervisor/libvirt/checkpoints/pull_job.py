@@ -2,7 +2,7 @@
 
 The job is the same as libvirt's pull-mode backup: QEMU copies each block to a scratch file before
 the guest overwrites it, and exports the scratch file with the disk as its backing file. Blixard
-sends the QMP commands itself, through libvirt; docs/development/decisions/062-checkpoints.md
+sends the QMP commands itself, through libvirt; docs/design/replication.md#checkpoints
 explains why. If a function takes a ``virConnect`` or a ``virDomain``, it blocks and may raise
 libvirtError.
 

@@ -2,7 +2,7 @@
 
 A checkpoint is a dirty bitmap in each of a domain's disk files, and a snapshot of each RBD disk. A
 *chain* is the series of checkpoints of one consumer (backup or replication). A read session exports
-the disks over NBD as they were at a checkpoint. See docs/development/decisions/062-checkpoints.md.
+the disks over NBD as they were at a checkpoint. See docs/design/replication.md#checkpoints.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Reads guests' resource usage from the kernel's accounting of their QEMU processes.
 
 libvirt's statistics are not used, because libvirt queries QEMU for them and waits if QEMU hangs.
-See docs/development/decisions/090-usage-history.md. Source for the files: proc(5).
+See docs/design/monitoring.md#usage. Source for the files: proc(5).
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ The number of synchronizations says nothing about progress: QEMU 7.2 synchronize
 over the memory, and QEMU 10 also every 5 s.
 
 The transfer is therefore judged in *rounds*, whose length follows the amount of remaining memory.
-See docs/development/decisions/121-migration-convergence.md.
+See docs/design/migration.md#convergence.
 """
 
 from __future__ import annotations

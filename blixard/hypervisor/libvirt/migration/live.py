@@ -1,7 +1,7 @@
 """Makes the libvirt calls for a live migration.
 
 If a function takes a ``virConnect``, it blocks and may raise libvirtError. For the design, see
-docs/development/decisions/052-vm-migration.md.
+docs/design/migration.md.
 """
 
 from __future__ import annotations

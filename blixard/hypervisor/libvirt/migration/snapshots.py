@@ -4,7 +4,7 @@ The source first puts the disks on temporary overlays, so that the guest no long
 disk files. The source then sends the disk files, which contain the snapshots. Finally, libvirt's
 migration writes the overlays' data into the target's copies of these files. libvirt refuses to
 migrate a guest that has snapshot metadata, so both hosts keep the metadata in a file until the
-migration has ended. See docs/development/decisions/100-snapshots-and-migration.md.
+migration has ended. See docs/design/migration.md#vms-with-snapshots.
 
 If a function takes a ``virConnect``, it blocks and may raise libvirtError.
 """

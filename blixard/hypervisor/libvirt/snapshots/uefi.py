@@ -3,7 +3,7 @@
 libvirt refuses to snapshot a guest whose firmware variables are in a raw file. For such a guest,
 QEMU also refuses the commands with which libvirt loads and deletes snapshots. This module uses
 commands that take an explicit list of disks, and omits the raw file from that list. libvirt still
-stores the metadata. See docs/development/decisions/100-snapshots-and-migration.md.
+stores the metadata. See docs/design/vms.md#uefi-and-tpm-guests.
 
 libvirt cannot take an internal snapshot of an active guest without its memory either, so disk-only
 snapshots use these commands too.

@@ -1,7 +1,7 @@
 """Writes the VM generation ID and the SMBIOS identity in domain XML. No I/O.
 
 Both UUIDs are QEMU arguments. libvirt requires the SMBIOS UUID to equal the domain's UUID, and
-replaces a ``<genid>`` with random values. See docs/development/decisions/108-guest-identity.md.
+replaces a ``<genid>`` with random values. See docs/design/guest-hardware.md#guest-identity.
 """
 
 from __future__ import annotations

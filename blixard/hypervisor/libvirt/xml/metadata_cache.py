@@ -1,6 +1,6 @@
 """Writes the sizes of the qcow2 metadata caches in domain XML. No I/O.
 
-See docs/development/decisions/118-guest-io-defaults.md.
+See docs/design/storage.md#guest-io.
 """
 
 from __future__ import annotations

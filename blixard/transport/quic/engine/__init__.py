@@ -2,7 +2,7 @@
 
 Start with `blixard.transport.quic.engine.engine`. A datagram passes from the socket
 (`blixard.transport.quic.engine.udp`) through `blixard.transport.quic.engine.port` to its connection
-(`blixard.transport.quic.engine.link`). See docs/development/decisions/024.
+(`blixard.transport.quic.engine.link`). See docs/design/transports.md#the-engine.
 """
 
 from blixard.transport.quic.engine.engine import QuicEngine
