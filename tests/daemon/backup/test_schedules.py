@@ -1,4 +1,4 @@
-"""Scheduled backups on real daemons, interrupted by kill -9 and by a migration."""
+"""Scheduled backups on complete daemons, interrupted by kill -9 and by a migration."""
 
 from __future__ import annotations
 
@@ -14,12 +14,11 @@ from blixard.client.aio import AsyncClient
 from blixard.model.schedule import BackupScheduleSpec, RunState, ScheduledVm
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.reconcile.backup import backup_operation
-from tests.collection.test_rolling_migration_live import Cluster, cluster, put_vms
+from tests.collection.test_rolling_migration_live import put_vms
+from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
-__all__ = ["cluster"]
-
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.slow
 HOURLY = BackupScheduleSpec(name="hourly", all_vms=True, every_seconds=3600)
 # Kills the daemon once, when a backup's chunks are in the store but its manifest is not.
 KILL_BEFORE_MANIFEST = """
@@ -47,6 +46,7 @@ async def wait_for_backups(client: AsyncClient) -> set[ScheduledVm]:
             await asyncio.sleep(0.1)  # schedules cannot be watched
 
 
+@pytest.mark.long
 async def test_killed_daemon_retries_the_backup_after_a_restart(tmp_path: Path) -> None:
     (tmp_path / "disk").write_bytes(b"boot" * 1024)
     prelude = KILL_BEFORE_MANIFEST.format(once=str(tmp_path / "once"))
@@ -73,7 +73,7 @@ async def test_killed_daemon_retries_the_backup_after_a_restart(tmp_path: Path) 
 
 
 async def test_each_node_backs_up_its_vms_including_a_migrated_vm(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+    new_cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     started, migrated, take = asyncio.Event(), asyncio.Event(), backup_operation.take_backup
 
@@ -84,8 +84,9 @@ async def test_each_node_backs_up_its_vms_including_a_migrated_vm(
         return await take(ports, *arguments, **options)
 
     monkeypatch.setattr(backup_operation, "take_backup", delayed_backup)
-    async with AsyncClient(cluster.endpoints["node2"], timeout=60) as client:
-        await put_vms(client, cluster.root)
+    await new_cluster.start_voters(3)
+    async with AsyncClient(new_cluster["node2"].endpoint, timeout=60) as client:
+        await put_vms(client, new_cluster.root)
         unready = await client.set_backup_schedule(HOURLY, dry_run=True)
         assert sum("cannot take backups" in text for text in unready.warnings) == 3
         await client.init_vm_backup_store("nas")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,9 +22,7 @@ from blixard.model.vm_recovery import OldDiskState
 from blixard.reconcile.host import full_disk_loop, health_loop, pool_loop
 from blixard.scheduler.ha.timings import HaTimings
 from tests.daemon.ha.test_self_fencing import create_armed_vm
-from tests.daemon.migration.test_migration import settings
-from tests.support.clusters.seed_node import SeedNode
-from tests.support.programs.daemon import scratch_directory
+from tests.support.clusters.operated import OperatedCluster
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -72,7 +69,9 @@ class Hosts:
 
 
 @pytest.fixture
-async def hosts(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
+async def hosts(
+    new_cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Hosts]:
     full, statvfs = set[str](), os.statvfs
 
     def statvfs_of_node(path: Path) -> os.statvfs_result:
@@ -87,26 +86,14 @@ async def hosts(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
         "blixard.daemon.cluster.leader_loops.timings_for_lease",
         lambda lease_ms, **settings: HaTimings(fault_grace_ms=0, next_node_ms=0),
     )
-    async with AsyncExitStack() as stack:
-        root = stack.enter_context(scratch_directory())
-        first = SeedNode(root, settings=settings(root, "node1"))
-        await first.start()
-        stack.push_async_callback(first.daemon.stop)
-        daemons = {"node1": first.daemon}
-        for name in ("node2", "node3"):
-            token = root / f"{name}.token"
-            token.write_text(await first.token())
-            token.chmod(0o600)
-            joining = {"join": (first.address(),), "join_token_file": str(token)}
-            daemons[name] = Daemon(settings(root, name, **joining))
-            await daemons[name].start()
-            stack.push_async_callback(daemons[name].stop)
-        client = await stack.enter_async_context(AsyncClient(f"unix://{root}/node1/api.sock"))
-        running = Hosts(root, client, daemons, full, await create_armed_vm(client, root, "node2"))
-        await running.until_running("web1", "node2")
-        yield running
-        await client.set_ha_armed(False)
-        await until(client.ha_status, holds=lambda status: not any(vm.armed for vm in status.vms))
+    await new_cluster.start_voters(3)
+    root, client = new_cluster.root, new_cluster.client
+    daemons = {name: host.daemon for name, host in new_cluster.hosts.items()}
+    running = Hosts(root, client, daemons, full, await create_armed_vm(client, root, "node2"))
+    await running.until_running("web1", "node2")
+    yield running
+    await client.set_ha_armed(False)
+    await until(client.ha_status, holds=lambda status: not any(vm.armed for vm in status.vms))
 
 
 async def test_guest_on_a_full_disk_resumes_or_is_recovered(hosts: Hosts) -> None:
@@ -137,7 +124,7 @@ async def test_guest_on_a_full_disk_resumes_or_is_recovered(hosts: Hosts) -> Non
 
 
 async def test_vm_leaves_a_lost_pool_and_then_a_hung_hypervisor(hosts: Hosts) -> None:
-    client, path = hosts.client, hosts.root / "nas"
+    client, path = hosts.client, hosts.root / "shared"
     await client.delete_vm("web1", force=True)
     path.mkdir()
     await client.set_pool(PoolSpec(name="nas", path=str(path), shared=True, plain_directory=True))

@@ -1,4 +1,4 @@
-"""Failover, restore and removal among real daemons, when a VM's host or disk is lost."""
+"""Failover, restore and removal among complete daemons, when a VM's host or disk is lost."""
 
 from __future__ import annotations
 
@@ -10,27 +10,23 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from blixard.cli.main import main
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import RetryPolicy
-from blixard.config import settings as s
-from blixard.daemon.wiring import Daemon
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.members import MemberRole
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, Power, Vm, VmSpec, VmState, WaitCondition
 from blixard.reconcile.cluster import liveness_loop
 from blixard.security.identity import local
+from blixard.services.base.node_context import NodeContext
 from blixard.services.replication import newer_backups
 from blixard.state.cluster import ClusterState
 from tests.collection.modules.conftest import result_of
-from tests.daemon.migration.test_migration import MIB, settings
-from tests.support.clusters.seed_node import SeedNode
-from tests.support.programs.daemon import scratch_directory
+from tests.daemon.migration.test_migration import MIB
+from tests.support.clusters.operated import OperatedCluster
+from tests.support.waiting import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.slow
 REPLICATED = Protect(copies=1, every_seconds=3600)
@@ -40,34 +36,32 @@ REPLICATED = Protect(copies=1, every_seconds=3600)
 class Pair:
     """node1 is the only voter, so the cluster keeps its quorum while node2 is down."""
 
-    root: Path
-    first: SeedNode
-    second_settings: s.Settings
+    cluster: OperatedCluster
     client: AsyncClient
-    capsys: pytest.CaptureFixture[str]
-    second: Daemon | None = None
 
     @property
-    def endpoint(self) -> str:
-        return f"unix://{self.root}/node1/api.sock"
+    def root(self) -> Path:
+        return self.cluster.root
+
+    @property
+    def first(self) -> NodeContext:
+        return self.cluster["node1"].context
 
     def layout(self, node: str) -> Layout:
         return Layout(self.root / node / "data")
 
     async def start_second(self) -> None:
-        self.second = Daemon(self.second_settings)
-        await self.second.start()
+        await self.cluster["node2"].start()
 
     async def stop_second(self) -> None:
         """Stop only the daemon. Its guests keep running, as on a partitioned host."""
-        if self.second is not None:
-            await self.second.stop()
-        self.second = None
+        await self.cluster["node2"].stop()
 
     async def until(self, condition: Callable[[ClusterState], object]) -> None:
-        async for _ in self.first.node.consensus.watch():
-            if condition(self.first.state):
-                return
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            async for _ in self.cluster["node1"].daemon._node.consensus.watch():
+                if condition(self.first.state):
+                    return
 
     async def vm(self, name: str, node: str, **fields: Any) -> Vm:
         """Create a running VM. If the VM is replicated, wait for a complete replica."""
@@ -80,39 +74,25 @@ class Pair:
 
     async def run(self, arguments: str, code: int | None = 0) -> str:
         """Run a CLI command and return its stdout and stderr."""
-        self.capsys.readouterr()
-        exit_code = await asyncio.to_thread(main, ["--endpoint", self.endpoint, *arguments.split()])
-        printed = "".join(self.capsys.readouterr())
-        assert code is None or exit_code == code, printed
+        result = await self.cluster.command(*arguments.split())
+        printed = result.stdout + result.stderr
+        assert code is None or result.returncode == code, printed
         return printed
 
     async def task(self, module: str, **options: Any) -> dict[str, Any]:
-        return await asyncio.to_thread(result_of, module, endpoint=self.endpoint, **options)
+        options["endpoint"] = self.cluster["node1"].endpoint
+        return await self.cluster.in_thread(partial(result_of, module, **options))
 
 
 @pytest.fixture
 async def pair(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    new_cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Pair]:
     monkeypatch.setattr(liveness_loop, "PROBE_SECONDS", 0.2)
-    with scratch_directory() as root:
-        store = s.Backup(stores={"nas": str(root / "nas")})
-        first = SeedNode(root, settings=replace(settings(root, "node1"), backup=store))
-        await first.start()
-        token = root / "token"
-        token.write_text(await first.token(role=MemberRole.LEARNER))
-        token.chmod(0o600)
-        joining = settings(root, "node2", join=(first.address(),), join_token_file=str(token))
-        client = AsyncClient(f"unix://{root}/node1/api.sock", retry=RetryPolicy(attempts=1))
-        created = Pair(root, first, replace(joining, backup=store), client, capsys)
-        await created.start_second()
-        async with client:
-            (root / "disk.img").write_bytes(b"x" * MIB)
-            await client.upload_image(root / "disk.img", "tiny", "1")
-            await client.init_vm_backup_store("nas")
-            yield created
-        await created.stop_second()
-        await first.daemon.stop()
+    await new_cluster.open()
+    await new_cluster.add_hosts("node2")
+    async with AsyncClient(new_cluster["node1"].endpoint, retry=RetryPolicy(attempts=1)) as client:
+        yield Pair(new_cluster, client)
 
 
 def detect_failure_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,6 +138,7 @@ async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
     assert "host_is_off=node2" in await pair.run("audit list -o json")
 
 
+@pytest.mark.real_time
 async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,7 +162,7 @@ async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
         assert "split brain" in await pair.run(command), command
     assert "split brain" in await pair.run("doctor --no-probe", None)
     assert (await pair.run("audit list -o json")).count("still_ran_on=node2") == 1
-    metrics = partial(pair.first.runtime.pipeline.metrics_text, local())
+    metrics = partial(pair.cluster["node1"].daemon.runtime.pipeline.metrics_text, local())
     assert b"blixard_cluster_split_brains 1.0" in await metrics()
     await client.delete_old_disk(old.id)
     await pair.until(lambda state: not state.old_disks)

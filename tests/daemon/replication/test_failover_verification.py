@@ -1,14 +1,12 @@
-"""A failover to a replica with corrupt data, through the CLI of real daemons."""
+"""A failover to a replica with corrupt data, through the CLI of complete daemons."""
 
 from __future__ import annotations
 
 import asyncio
 import re
-from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from blixard.hypervisor.fake import content
 from blixard.model.recovery_point import PointVerdict
@@ -68,8 +66,7 @@ async def test_setting_keeps_the_guest_off_corrupt_data(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await pair.stop_second()
-    strict = replace(pair.second_settings.vm, verify_before_failover=True)
-    pair.second_settings = replace(pair.second_settings, vm=strict)
+    pair.cluster["node2"].settings["vm.verify_before_failover"] = True
     await pair.start_second()
     await pair.until(lambda state: not unreachable_since(state, "node2"))
     await lose_disk_and_damage_replica(pair, monkeypatch)
@@ -77,7 +74,6 @@ async def test_setting_keeps_the_guest_off_corrupt_data(
     assert pair.first.state.vm("web1").recovering
 
 
-@pytest.mark.long
 async def test_advised_restore_skips_a_backup_of_the_damaged_disk(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -101,7 +97,6 @@ async def test_advised_restore_skips_a_backup_of_the_damaged_disk(
     assert verdicts == [None, PointVerdict.SOURCE_DAMAGED, None]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("damages", [False, True])
 async def test_backup_during_the_verification_gets_its_result(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, damages: bool
@@ -117,7 +112,7 @@ async def test_backup_during_the_verification_gets_its_result(
     await pair.run("vm recover web1")
     assert "before the disks were verified" in await pair.run("vm backup create web1")
     may_verify.set()
-    store = Path(pair.second_settings.backup.stores["nas"])
+    store = pair.root / "nas"
     result = "source_damaged" if damages else "source_verified"
     await until(lambda: list(store.glob(f"findings/*.{result}.*")))
     verdicts = [backup.verdict or None for backup in await pair.client.vm_backups("web1")]

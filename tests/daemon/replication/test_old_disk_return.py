@@ -1,4 +1,4 @@
-"""The return to an old disk and the protection of the best copy, through real daemons."""
+"""The return to an old disk and the protection of the best copy, through complete daemons."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from tests.replication.test_verify import flip_in
 from tests.support.remedies import advised_commands
 
 __all__ = ["pair"]
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 def record(pair: Pair) -> VmRecord:

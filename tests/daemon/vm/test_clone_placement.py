@@ -1,4 +1,4 @@
-"""Clones reach their nodes among real daemons."""
+"""Clones reach their nodes among complete daemons."""
 
 from __future__ import annotations
 
@@ -29,7 +29,6 @@ async def test_clones_start_only_on_nodes_that_their_rules_allow(pair: Pair) -> 
     assert not (await pair.task("vms", **options))["changed"]
 
 
-@pytest.mark.long
 async def test_clones_spread_on_a_shared_pool(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("blixard.hypervisor.host.pools.supports_direct_io", lambda path: True)
     (path := pair.root / "pool").mkdir()

@@ -1,4 +1,4 @@
-"""Live restores among real daemons: the CLI, the modules, and the work that has to wait."""
+"""Live restores among complete daemons: the CLI, the modules, and the work that has to wait."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from tests.daemon.vm.test_lost_disks import contents, lose, paths
 from tests.support.remedies import advised_commands, find
 
 __all__ = ["pair"]
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 WAITING = "the live restore of VM db has to finish first"
 
 

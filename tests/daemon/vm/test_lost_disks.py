@@ -1,4 +1,4 @@
-"""The remedies for lost disks among real daemons, through the CLI and the modules."""
+"""The remedies for lost disks among complete daemons, through the CLI and the modules."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.daemon.replication.test_failover_and_restore import REPLICATED, Pair,
 from tests.support.remedies import advised_commands, find
 
 __all__ = ["pair"]
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 def paths(pair: Pair) -> dict[str, Path]:

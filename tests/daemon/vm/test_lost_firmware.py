@@ -15,7 +15,7 @@ from tests.daemon.vm.test_lost_disks import contents, follow_advice
 from tests.support.vm.foreign_vms import TPM_STATE, VARIABLES
 
 __all__ = ["pair"]
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 def files(pair: Pair) -> VmFiles:

@@ -22,7 +22,7 @@ from tests.support.remedies import advised_commands, find
 from tests.support.waiting import until, wait_until
 
 __all__ = ["pair"]
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 def problem(daemon: DaemonProcess, kind: str, subject: str) -> Problem | None:
@@ -30,6 +30,7 @@ def problem(daemon: DaemonProcess, kind: str, subject: str) -> Problem | None:
         return find(client.problems().problems, kind, subject)
 
 
+@pytest.mark.long
 def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_path: Path) -> None:
     site = Site(daemons, tmp_path)
     old = site.host("n1")

@@ -1,4 +1,4 @@
-"""Deletion protection and undelete among real daemons, through the CLI and the modules."""
+"""Deletion protection and undelete among complete daemons, through the CLI and the modules."""
 
 from __future__ import annotations
 

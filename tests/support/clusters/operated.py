@@ -11,6 +11,7 @@ import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
 from pathlib import Path
+from subprocess import CompletedProcess
 from uuid import uuid4
 
 import pytest
@@ -127,6 +128,9 @@ class Host:
 class OperatedCluster:
     """Hosts that share the store ``nas``. Commands go to node1 unless another node is named."""
 
+    in_thread = staticmethod(asyncio.to_thread)
+    """Runs blocking code that calls the daemons, such as a command or a module."""
+
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.root, self._monkeypatch = root, monkeypatch
         self.hosts = {"node1": self._new_host("node1")}
@@ -150,9 +154,6 @@ class OperatedCluster:
     def _new_host(self, name: str) -> Host:
         return Host(self.root / name, self._monkeypatch)
 
-    async def _run_main(self, arguments: list[str]) -> int:
-        return await asyncio.to_thread(main, arguments)
-
     @property
     def state(self) -> ClusterState:
         return self["node1"].context.state
@@ -173,14 +174,25 @@ class OperatedCluster:
 
     async def try_run(self, line: str, *, node: str = "node1") -> tuple[int, str]:
         """Like `run`, but also return the exit code."""
-        arguments = ["--endpoint", self[node].endpoint, *shlex.split(line)]
-        out, errors = (io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(2))
-        with redirect_stdout(out), redirect_stderr(errors):
-            exit_code = await self._run_main(arguments)
-        output = (out.detach().getvalue() + errors.detach().getvalue()).decode()
+        result = await self.command(*shlex.split(line), node=node)
+        output = result.stdout + result.stderr
         if "add --yes to confirm" in output:
             return await self.try_run(f"{line} --yes", node=node)
-        return exit_code, output
+        return result.returncode, output
+
+    async def command(self, *arguments: str, node: str = "node1") -> CompletedProcess[str]:
+        """Run a ``blixard`` command exactly as given."""
+        out, errors = (io.TextIOWrapper(io.BytesIO(), "utf-8") for _ in range(2))
+        with redirect_stdout(out), redirect_stderr(errors):
+            exit_code = await self.in_thread(main, ["--endpoint", self[node].endpoint, *arguments])
+        texts = (stream.detach().getvalue().decode() for stream in (out, errors))
+        return CompletedProcess(arguments, exit_code, *texts)
+
+    async def start_voters(self, count: int) -> None:
+        """Start node1 and further voters, without the image and the store of `open`."""
+        await self["node1"].start()
+        others = (f"node{number}" for number in range(2, count + 1))
+        await self.add_hosts(*others, role=MemberRole.VOTER)
 
     async def add_hosts(self, *names: str, role: MemberRole = MemberRole.LEARNER) -> None:
         """Add nodes. With the default role, node1 keeps its quorum while they are down."""

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from blixard.cli.main import main
 from blixard.client.address import Address, Credentials
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
@@ -74,8 +73,7 @@ class SimulatedCluster(OperatedCluster):
     def _new_host(self, name: str) -> SimulatedHost:
         return SimulatedHost(self, name, self._monkeypatch)
 
-    async def _run_main(self, arguments: list[str]) -> int:
-        return await threads.in_thread(main, arguments)
+    in_thread = staticmethod(threads.in_thread)
 
     def _current_host(self) -> SimulatedHost:
         return self.hosts[current_process().host]

@@ -1,4 +1,4 @@
-"""The cluster on which remedies and recovery procedures are carried out."""
+"""Clusters of complete daemons in the test's process, in virtual or in real time."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import scratch_directory
 from tests.support.simulation.cluster import SimulatedCluster
 from tests.support.simulation.loop import VirtualLoop
+from tests.support.simulation.modules import connect_modules
 
 _SHORTENED_INTERVALS = (
     "cluster.liveness_loop.PROBE_SECONDS",
@@ -27,18 +28,19 @@ _SHORTENED_INTERVALS = (
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Run a test in virtual time unless it is marked long. ``--long`` adds a run in real time."""
+    """Run the tests of `new_cluster` in virtual time. ``--long`` adds a run in real time."""
     real = {"real": asyncio.new_event_loop}
-    if item.get_closest_marker("long"):
+    is_real = any(map(item.get_closest_marker, ("long", "real_time")))
+    if is_real or "new_cluster" not in item.fixturenames:
         return real
     return {"simulated": VirtualLoop} | (real if config.getoption("--long") else {})
 
 
 @pytest.fixture
-async def cluster(
+async def new_cluster(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> AsyncIterator[OperatedCluster]:
-    """The single node node1, with the image ``tiny`` and an initialized store."""
+    """A cluster whose only host, node1, has not been started."""
     is_simulated = isinstance(asyncio.get_running_loop(), VirtualLoop)
     for interval in () if is_simulated else _SHORTENED_INTERVALS:
         monkeypatch.setattr(f"blixard.reconcile.{interval}", 1.0)
@@ -50,5 +52,13 @@ async def cluster(
         root = stack.enter_context(scratch_directory())
         cluster = (SimulatedCluster if is_simulated else OperatedCluster)(root, monkeypatch)
         stack.push_async_callback(cluster.close)
-        await cluster.open()
+        if is_simulated:
+            connect_modules(cluster, monkeypatch)
         yield cluster
+
+
+@pytest.fixture
+async def cluster(new_cluster: OperatedCluster) -> OperatedCluster:
+    """The single node node1, with the image ``tiny`` and an initialized store."""
+    await new_cluster.open()
+    return new_cluster
