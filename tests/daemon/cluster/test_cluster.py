@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from cryptography import x509
 
+from blixard.client import Client
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import MemberState, Role
 from blixard.model.errors import BlixardError
@@ -19,7 +20,7 @@ from blixard.security.node_identity import names_of
 from tests.conftest import Daemons
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import DaemonProcess
-from tests.support.waiting import is_unavailable, until
+from tests.support.waiting import is_unavailable, until, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -44,7 +45,33 @@ def blixard(daemon: DaemonProcess, *arguments: str, given: str = "") -> Any:
     return json.loads(result.stdout)
 
 
-# there is no event to wait for
+def start_as_voter(first: DaemonProcess, joining: DaemonProcess) -> None:
+    """Let a new daemon join at its first start, which saves the restart that `join` causes."""
+    token_file, settings = joining.root / "token", joining.settings
+    token_file.touch(mode=0o600)
+    with Client(first.endpoint) as client:
+        token_file.write_text(client.create_enrolment(role=MemberRole.VOTER)[0])
+    joining.settings = settings | {
+        "cluster.join": first.ready["https"],
+        "cluster.join_token_file": str(token_file),
+    }
+    joining.start()
+    joining.settings = settings
+
+
+def voters(daemons: Daemons, count: int) -> list[DaemonProcess]:
+    """Start a cluster of nodes named from n1 on, and wait until all of them vote."""
+    hosts = [host(daemons, "n1")]
+    for number in range(2, count + 1):
+        hosts.append(daemons(name=f"n{number}", settings={"cluster.bind_address": free_address()}))
+        start_as_voter(hosts[0], hosts[-1])
+    with Client(hosts[0].endpoint) as client:
+        wait_until(
+            client.members,
+            holds=lambda reply: [member.votes for member in reply.members] == [True] * count,
+            ignore=is_unavailable,
+        )
+    return hosts
 
 
 async def join(first: DaemonProcess, joining: DaemonProcess, role: MemberRole) -> None:

@@ -13,28 +13,14 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, host
+from tests.daemon.cluster.test_cluster import blixard, voters
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.waiting import is_unavailable, until
 
 
 async def cluster_of_three(daemons: Daemons) -> dict[str, DaemonProcess]:
     """Start three voters and return them by name."""
-    hosts = [await asyncio.to_thread(host, daemons, name) for name in ("n1", "n2", "n3")]
-    for joining in hosts[1:]:
-        token = await asyncio.to_thread(blixard, hosts[0], "cluster", "token", "create")
-        await asyncio.to_thread(
-            blixard,
-            *(joining, "cluster", "join", hosts[0].ready["https"], "--token-file", "-"),
-            given=token["token"],
-        )
-    async with AsyncClient(hosts[0].endpoint) as client:
-
-        async def all_vote() -> bool:
-            members = (await client.members()).members
-            return [member.votes for member in members] == [True] * 3
-
-        await until(all_vote, ignore=is_unavailable)
+    hosts = await asyncio.to_thread(voters, daemons, 3)
     return {created.name: created for created in hosts}
 
 

@@ -10,24 +10,11 @@ from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard, free_address, host, join
+from tests.daemon.cluster.test_cluster import blixard, free_address, host, join, voters
 from tests.support.programs.daemon import DaemonProcess
 from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
-
-
-async def cluster(daemons: Daemons, size: int) -> list[DaemonProcess]:
-    hosts = [await asyncio.to_thread(host, daemons, f"n{number}") for number in range(1, size + 1)]
-    for joining in hosts[1:]:
-        await join(hosts[0], joining, MemberRole.VOTER)
-
-    async def all_vote() -> bool:
-        async with AsyncClient(hosts[0].endpoint) as client:
-            return [member.votes for member in (await client.members()).members] == [True] * size
-
-    await until(all_vote, ignore=is_unavailable)
-    return hosts
 
 
 def change_address(daemon: DaemonProcess, host: str) -> str:
@@ -51,7 +38,7 @@ async def wait_for_address(hosts: list[DaemonProcess], name: str, address: str) 
 
 async def test_each_of_two_voters_is_found_at_its_new_address(daemons: Daemons) -> None:
     """The voters change address in turn, so every quorum needs a voter at a new address."""
-    hosts = await cluster(daemons, 2)
+    hosts = await asyncio.to_thread(voters, daemons, 2)
     for round_number, new in enumerate(("127.0.0.2", "[::1]")):
         for moving in hosts:
             assert await asyncio.to_thread(moving.stop) == 0
@@ -68,7 +55,7 @@ async def test_each_of_two_voters_is_found_at_its_new_address(daemons: Daemons) 
 
 async def test_cluster_locate_reconnects_nodes_that_all_changed_address(daemons: Daemons) -> None:
     """All addresses change while the nodes are off, so one node must be given the new ones."""
-    hosts = await cluster(daemons, 3)
+    hosts = await asyncio.to_thread(voters, daemons, 3)
     async with AsyncClient(hosts[0].endpoint) as client:
         await client.create_token("before", Role.VIEWER)
     for daemon in hosts:
