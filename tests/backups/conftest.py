@@ -10,7 +10,10 @@ import pytest
 from blixard.hypervisor.fake import content
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.simulation.fixtures import new_cluster, pytest_asyncio_loop_factories, site
 from tests.support.vm.backups import BLOCK, disk, init, seeded_bytes, volume
+
+__all__ = ["new_cluster", "pytest_asyncio_loop_factories", "site"]
 
 IMAGE = seeded_bytes("image", 2 * BLOCK + 512)
 SECRET = "#cloud-config\npassword: correct-horse\n"
@@ -19,7 +22,9 @@ FAR = 40 << 20
 
 
 @pytest.fixture(autouse=True)
-def short_retries(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_retries(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+    if "new_cluster" in request.fixturenames:
+        return  # Complete daemons keep their defaults.
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
     monkeypatch.setattr("blixard.reconcile.backup.create.RETRY_SECONDS", 0)
 

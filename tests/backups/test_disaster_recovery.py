@@ -10,20 +10,15 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.vm import VmState
-from tests.conftest import Daemons
 from tests.support.clusters.site import Site, run_cli
 from tests.support.programs.daemon import DaemonProcess
+from tests.support.simulation.site import blocking
 from tests.support.vm.backups import seeded_bytes
 from tests.support.vm.installer import installer_iso
 
 pytestmark = pytest.mark.slow
 
 RESTORE_VMS = "cluster recovery restore-vms"
-
-
-@pytest.fixture
-def site(daemons: Daemons, tmp_path: Path) -> Site:
-    return Site(daemons, tmp_path)
 
 
 def prepare(node: DaemonProcess, directory: Path, *pools: str) -> None:
@@ -40,6 +35,8 @@ def prepare(node: DaemonProcess, directory: Path, *pools: str) -> None:
         run_cli(node, f"pool create {name} --path {directory / name} --plain-directory {shared}")
 
 
+@pytest.mark.real_time
+@blocking
 def test_vms_of_two_lost_nodes_are_restored_on_one_host(site: Site, tmp_path: Path) -> None:
     first = site.host("n1")
     nodes = {"n1": first, "n2": site.host("n2", first)}
@@ -65,8 +62,8 @@ def test_vms_of_two_lost_nodes_are_restored_on_one_host(site: Site, tmp_path: Pa
     assert {disk: site.read(new, disk) for disk in data} == data
 
 
-@pytest.mark.long
 @pytest.mark.timeout(1200)
+@blocking
 def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
     old = site.host("n1")
     prepare(old, tmp_path, "shared", "local")
@@ -108,7 +105,7 @@ def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
     assert not json.loads(run_cli(new, f"{RESTORE_VMS} --add newer --output json"))["changed"]
 
 
-@pytest.mark.long
+@blocking
 def test_vm_of_a_lost_pool_is_restored_only_on_request(site: Site, tmp_path: Path) -> None:
     old = site.host("n1")
     prepare(old, tmp_path, "shared")
@@ -126,7 +123,7 @@ def test_vm_of_a_lost_pool_is_restored_only_on_request(site: Site, tmp_path: Pat
     assert {disk: site.read(new, disk) for disk in data} == data
 
 
-@pytest.mark.long
+@blocking
 def test_live_recovery_starts_vms_before_the_other_restores(site: Site, tmp_path: Path) -> None:
     old = site.host("n1")
     prepare(old, tmp_path, "shared")

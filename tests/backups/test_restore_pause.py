@@ -13,20 +13,16 @@ from blixard.client import Client
 from blixard.daemon.data_directory import REQUEST_FILE
 from blixard.model.errors import BlixardError
 from tests.collection.modules.conftest import result_of
-from tests.conftest import Daemons
 from tests.services.test_requests import BMC, HOOK
 from tests.support.clusters.site import Site, run_cli, tree_state
+from tests.support.simulation.site import SimulatedSite, blocking
 from tests.support.vm.backups import seeded_bytes
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def site(daemons: Daemons, tmp_path: Path) -> Site:
-    return Site(daemons, tmp_path)
-
-
+@blocking
 def test_due_work_waits_until_the_cluster_is_resumed(site: Site, tmp_path: Path) -> None:
     # The bucket file is missing, so a run of the copy shows as a failure.
     site.settings["backup.buckets"] = f"far={tmp_path}/far.toml"
@@ -64,6 +60,8 @@ def test_due_work_waits_until_the_cluster_is_resumed(site: Site, tmp_path: Path)
         wait_until(lambda: time.time() * 1000 > expires_at_ms)
         node.kill()
         node.start()
+        if isinstance(site, SimulatedSite):
+            time.sleep(120)  # in virtual time, so that each loop has run
         # A manual backup takes as long as the automatic work would have taken.
         run_cli(node, "vm backup create web")
         assert work_done() == [False] * 4
@@ -77,6 +75,8 @@ def test_due_work_waits_until_the_cluster_is_resumed(site: Site, tmp_path: Path)
         assert "restore_pause" not in {problem.kind for problem in client.problems().problems}
 
 
+@pytest.mark.long
+@blocking
 def test_rehearsal_only_reads_the_store(site: Site, tmp_path: Path) -> None:
     original = site.host("n1")
     run_cli(original, "vm backup init nas")
@@ -116,6 +116,7 @@ def test_rehearsal_only_reads_the_store(site: Site, tmp_path: Path) -> None:
     assert len(peer_keys) == 2
 
 
+@blocking
 def test_keys_of_another_cluster_change_nothing(site: Site) -> None:
     site.save(site.host("n1"))
     node = site.host("n1")
@@ -127,6 +128,7 @@ def test_keys_of_another_cluster_change_nothing(site: Site) -> None:
     assert sorted(node.data_dir.iterdir()) == before
 
 
+@blocking
 def test_request_file_pauses_the_cluster_and_the_module_resumes_it(site: Site) -> None:
     node = site.host("n1")
     assert node.stop() == 0

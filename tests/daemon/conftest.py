@@ -1,64 +1,12 @@
-"""Clusters of complete daemons in the test's process, in virtual or in real time."""
+"""The clusters that run in virtual time."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack
-from pathlib import Path
-
-import pytest
-import structlog
-
-from tests.support.clusters.operated import OperatedCluster
-from tests.support.programs.daemon import scratch_directory
-from tests.support.simulation.cluster import SimulatedCluster
-from tests.support.simulation.loop import VirtualLoop
-from tests.support.simulation.modules import connect_modules
-
-_SHORTENED_INTERVALS = (
-    "cluster.liveness_loop.PROBE_SECONDS",
-    "host.device_loop.INTERVAL_SECONDS",
-    "host.disk_space_loop.MAX_INTERVAL_SECONDS",
-    "host.health_loop.INTERVAL_SECONDS",
-    "host.pool_loop.INTERVAL_SECONDS",
+from tests.support.simulation.fixtures import (
+    cluster,
+    new_cluster,
+    pytest_asyncio_loop_factories,
+    site,
 )
 
-
-def pytest_asyncio_loop_factories(
-    config: pytest.Config, item: pytest.Item
-) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Run the tests of `new_cluster` in virtual time. ``--long`` adds a run in real time."""
-    real = {"real": asyncio.new_event_loop}
-    is_real = any(map(item.get_closest_marker, ("long", "real_time")))
-    if is_real or "new_cluster" not in item.fixturenames:
-        return real
-    return {"simulated": VirtualLoop} | (real if config.getoption("--long") else {})
-
-
-@pytest.fixture
-async def new_cluster(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> AsyncIterator[OperatedCluster]:
-    """A cluster whose only host, node1, has not been started."""
-    is_simulated = isinstance(asyncio.get_running_loop(), VirtualLoop)
-    for interval in () if is_simulated else _SHORTENED_INTERVALS:
-        monkeypatch.setattr(f"blixard.reconcile.{interval}", 1.0)
-    async with AsyncExitStack() as stack:
-        # On standard output, the daemons' log would mix with the output of the commands.
-        log = stack.enter_context((tmp_path / "daemons.log").open("w"))
-        stack.callback(structlog.configure, **structlog.get_config())
-        structlog.configure(logger_factory=structlog.PrintLoggerFactory(log))
-        root = stack.enter_context(scratch_directory())
-        cluster = (SimulatedCluster if is_simulated else OperatedCluster)(root, monkeypatch)
-        stack.push_async_callback(cluster.close)
-        if is_simulated:
-            connect_modules(cluster, monkeypatch)
-        yield cluster
-
-
-@pytest.fixture
-async def cluster(new_cluster: OperatedCluster) -> OperatedCluster:
-    """The single node node1, with the image ``tiny`` and an initialized store."""
-    await new_cluster.open()
-    return new_cluster
+__all__ = ["cluster", "new_cluster", "pytest_asyncio_loop_factories", "site"]

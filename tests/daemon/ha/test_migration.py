@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.daemon.host.facts import boot_id
 from blixard.guard.files import GuardFiles
 from blixard.model.operation import OperationState
 from blixard.model.vm import VmState
@@ -19,7 +18,7 @@ pytestmark = pytest.mark.slow
 def listed_guests(host: Host) -> frozenset[str]:
     """Return the guests in the instructions of a host's guard."""
     is_simulated = isinstance(host, SimulatedHost)
-    files = host.guard if is_simulated else GuardFiles(host.root / "run", boot_id())
+    files = host.guard if is_simulated else GuardFiles(host.root / "run", host.boot_id)
     try:
         instructions = files.read_instructions()
     except FileNotFoundError:

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
-from pathlib import Path
 
 import pytest
 
@@ -14,19 +12,20 @@ from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState, PlannedWay, Unmovable
 from blixard.model.placement import NodeState
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.daemon.migration.test_migration import MIB, command, root
+from tests.daemon.migration.test_migration import MIB
+from tests.support.clusters.operated import OperatedCluster
 
 pytestmark = pytest.mark.slow
-__all__ = ["root"]
 VMS = ("web1", "web2", "web3")
 
 
 @pytest.fixture
-async def client(root: Path) -> AsyncIterator[AsyncClient]:
+async def client(new_cluster: OperatedCluster) -> AsyncIterator[AsyncClient]:
     """Return a client of node2, which is a follower. The VMs run on node1."""
-    disk = root / "disk.img"
+    await new_cluster.start_voters(2)
+    disk = new_cluster.root / "disk.img"
     disk.write_bytes(b"x" * MIB)
-    async with AsyncClient(f"unix://{root}/node2/api.sock") as client:
+    async with AsyncClient(new_cluster["node2"].endpoint) as client:
         await client.upload_image(disk, "tiny", "1")
         for name in VMS:
             spec = VmSpec(name=name, image="tiny:1", vcpus=1, memory_mib=64)
@@ -40,11 +39,12 @@ async def vm_nodes(client: AsyncClient) -> set[str]:
     return {(await client.vm(name)).node for name in VMS}
 
 
+@pytest.mark.real_time
 async def test_drain_migrates_all_vms_away_and_return_brings_them_back(
-    root: Path, client: AsyncClient
+    new_cluster: OperatedCluster, client: AsyncClient
 ) -> None:
     async def run_cli(*arguments: str) -> list[str]:
-        result = await asyncio.to_thread(command, f"unix://{root}/node1/api.sock", *arguments)
+        result = await new_cluster.command(*arguments)
         assert result.returncode == 0, result
         return result.stdout.splitlines()
 

@@ -21,6 +21,7 @@ from tests.daemon.cluster.test_liveness import FAST_FAILURE_DETECTION
 from tests.daemon.migration.test_migration import MIB, command, root
 from tests.daemon.replication.test_replication import create_replicated_vm, until
 from tests.support.clusters.daemons import Cluster
+from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import scratch_directory
 
 __all__ = ["root"]
@@ -104,9 +105,10 @@ async def test_failover_after_disk_loss_needs_no_fencing_confirmation(
         await client.wait_vm("web1", [WaitCondition.ABSENT])
 
 
-async def test_damaged_disk_is_reported_and_allows_failover(root: Path) -> None:
-    endpoint = f"unix://{root}/node2/api.sock"
-    run_cli = partial(asyncio.to_thread, command, endpoint)
+async def test_damaged_disk_is_reported_and_allows_failover(new_cluster: OperatedCluster) -> None:
+    await new_cluster.start_voters(2)
+    root, endpoint = new_cluster.root, new_cluster["node2"].endpoint
+    run_cli = partial(new_cluster.command, node="node2")
     async with AsyncClient(endpoint) as client:
         vm = await create_replicated_vm(client, root, "node1", EVERY_SECOND)
         old, new = (Layout(root / name / "data").vm(vm.uuid).disk for name in ("node1", "node2"))

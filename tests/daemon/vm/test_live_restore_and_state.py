@@ -8,18 +8,18 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.fake import content
-from tests.conftest import Daemons
 from tests.daemon.vm.test_strays import problem
 from tests.support.clusters.site import Site, run_cli
+from tests.support.simulation.site import blocking
 from tests.support.vm.backups import seeded_bytes, store_files
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("saved", ["before", "during"])
-def test_state_is_restored_during_the_copy(daemons: Daemons, tmp_path: Path, saved: str) -> None:
-    site = Site(daemons, tmp_path)
+@blocking
+def test_state_is_restored_during_the_copy(site: Site, tmp_path: Path, saved: str) -> None:
     host = site.host("n1")
     run_cli(host, "vm backup init nas")
     run_cli(host, "vm create db --disk 8MiB --boot-order disk,network --no-start")

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
-from pathlib import Path
-
 import pytest
 
-from tests.daemon.migration.test_migration import MIB, command, root
+from tests.daemon.migration.test_migration import MIB
+from tests.support.clusters.operated import OperatedCluster
 
 pytestmark = pytest.mark.slow
-__all__ = ["root"]
 
 
-async def test_anti_affinity_places_vms_on_different_nodes(root: Path) -> None:
+async def test_anti_affinity_places_vms_on_different_nodes(new_cluster: OperatedCluster) -> None:
     async def run(*arguments: str) -> tuple[int, str]:
-        result = await asyncio.to_thread(command, f"unix://{root}/node2/api.sock", *arguments)
+        result = await new_cluster.command(*arguments, node="node2")
         return result.returncode, result.stdout + result.stderr
 
-    disk = root / "disk.img"
+    await new_cluster.start_voters(2)
+    disk = new_cluster.root / "disk.img"
     disk.write_bytes(b"x" * MIB)
     assert (await run("image", "import", str(disk), "--name", "tiny", "--version", "1"))[0] == 0
     create = ("vm", "create", "--image", "tiny:1", "--memory", "64MiB", "--apart", "web")

@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import shutil
-from pathlib import Path
 
 import pytest
 
-from tests.conftest import Daemons
 from tests.daemon.vm.test_strays import problem
 from tests.support.clusters.site import Site, run_cli
+from tests.support.simulation.site import blocking
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.slow
 
 
-def test_backups_fail_until_the_file_is_renamed(daemons: Daemons, tmp_path: Path) -> None:
-    site = Site(daemons, tmp_path)
+@blocking
+def test_backups_fail_until_the_file_is_renamed(site: Site) -> None:
     host = site.host("n1")
     run_cli(host, "vm backup init nas")
     disks = "--disk 8MiB --volume data,size=4MiB"

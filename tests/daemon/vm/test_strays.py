@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from functools import partial
 from pathlib import Path
@@ -13,12 +14,11 @@ from blixard.model.problem import Problem
 from blixard.state.images.replicas import drop_blocker
 from blixard.state.pools.orphans import is_misplaced
 from tests.collection.modules.conftest import result_of
-from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import blixard
 from tests.daemon.replication.test_failover_and_restore import Pair, pair
 from tests.support.clusters.site import Site, run_cli
 from tests.support.programs.daemon import DaemonProcess
 from tests.support.remedies import advised_commands, find
+from tests.support.simulation.site import blocking
 from tests.support.waiting import until, wait_until
 
 __all__ = ["pair"]
@@ -30,9 +30,8 @@ def problem(daemon: DaemonProcess, kind: str, subject: str) -> Problem | None:
         return find(client.problems().problems, kind, subject)
 
 
-@pytest.mark.long
-def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_path: Path) -> None:
-    site = Site(daemons, tmp_path)
+@blocking
+def test_disks_that_are_newer_than_the_state_are_adopted(site: Site, tmp_path: Path) -> None:
     old = site.host("n1")
     (tmp_path / "shared").mkdir()
     create = "vm create {} --disk 8MiB --boot-order disk,network --no-start"
@@ -43,7 +42,7 @@ def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_p
     run_cli(old, "vm update moved --pool nas")
     wait_until(lambda: not list(old.data_dir.rglob("root.qcow2")), "the disk has moved")
     saved = {name: site.write(old, name, name) for name in ("vm/moved", "vm/newer", "volume/data")}
-    assert blixard(old, "pool", "orphans", "nas") == []
+    assert json.loads(run_cli(old, "pool orphans nas -o json")) == []
     old.kill()
     # The same data directory, because a disk in a pool refers to its base image by path.
     for name in ("raft", "vms", "fake"):
@@ -69,7 +68,7 @@ def test_disks_that_are_newer_than_the_state_are_adopted(daemons: Daemons, tmp_p
             False,
         ]
     assert {name: site.read(old, name) for name in saved} == saved
-    assert blixard(old, "vm", "show", "newer")["spec"]["memory_mib"] == 128
+    assert json.loads(run_cli(old, "vm show newer -o json"))["spec"]["memory_mib"] == 128
     assert not problem(old, "orphaned_disks", "pool/nas")
     assert not problem(old, "vm_disk_lost", "vm/moved")
 

@@ -64,6 +64,10 @@ class Host:
         self.daemon: Daemon | None = None
 
     @property
+    def boot_id(self) -> str:
+        return str(self._boot_id)
+
+    @property
     def context(self) -> NodeContext:
         assert self.daemon and self.daemon.runtime
         return self.daemon.runtime.node_ctx
@@ -188,6 +192,11 @@ class OperatedCluster:
         texts = (stream.detach().getvalue().decode() for stream in (out, errors))
         return CompletedProcess(arguments, exit_code, *texts)
 
+    def install_host(self, name: str) -> Host:
+        """Add a host that has not been started."""
+        self.hosts[name] = self._new_host(name)
+        return self[name]
+
     async def start_voters(self, count: int) -> None:
         """Start node1 and further voters, without the image and the store of `open`."""
         await self["node1"].start()
@@ -197,8 +206,7 @@ class OperatedCluster:
     async def add_hosts(self, *names: str, role: MemberRole = MemberRole.LEARNER) -> None:
         """Add nodes. With the default role, node1 keeps its quorum while they are down."""
         for name in names:
-            self.hosts[name] = self._new_host(name)
-            await self[name].start()
+            await self.install_host(name).start()
             await self.join(name, role)
 
     async def join(self, name: str, role: MemberRole = MemberRole.VOTER) -> None:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import subprocess
 from pathlib import Path
 
 from blixard.client import Client
 from blixard.hypervisor.fake import content
-from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import free_address, join
+from tests.daemon.cluster.test_cluster import free_address, start_as_voter
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.vm.backups import BLOCK, seeded_bytes
@@ -19,7 +17,10 @@ from tests.support.vm.backups import BLOCK, seeded_bytes
 
 def run_cli(daemon: DaemonProcess, line: str, *, fails: bool = False) -> str:
     """Run a command, and return all its output."""
-    result = run_command(*line.split(), BLIXARD_ENDPOINT=daemon.endpoint)
+    if isinstance(daemon, DaemonProcess):
+        result = run_command(*line.split(), BLIXARD_ENDPOINT=daemon.endpoint)
+    else:  # a simulated daemon
+        result = daemon.run_command(*line.split())
     assert bool(result.returncode) == fails, (line, result.stdout, result.stderr)
     return result.stdout + result.stderr
 
@@ -41,9 +42,10 @@ class Site:
         """Start a newly installed host."""
         settings = self.settings | {"cluster.bind_address": free_address()}
         daemon = self._daemons(name=name, settings=settings)
-        daemon.start()
-        if joins is not None:
-            asyncio.run(join(joins, daemon, MemberRole.VOTER))
+        if joins is None:
+            daemon.start()
+        else:
+            start_as_voter(joins, daemon)
         return daemon
 
     def save(self, daemon: DaemonProcess) -> None:
@@ -54,7 +56,12 @@ class Site:
     def run_restore(self, daemon: DaemonProcess, *options: str) -> subprocess.CompletedProcess[str]:
         """Run ``blixardd --restore`` with the saved state and keys."""
         saved = ["--restore", f"{self.directory}/state", "--keys", f"{self.directory}/pki"]
-        command = [*daemon.command(), *saved, "--yes", *options]
+        return self._run_blixardd(daemon, *saved, "--yes", *options)
+
+    def _run_blixardd(
+        self, daemon: DaemonProcess, *options: str
+    ) -> subprocess.CompletedProcess[str]:
+        command = [*daemon.command(), *options]
         return subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
 
     def restored_host(self, name: str, *options: str) -> DaemonProcess:

@@ -37,10 +37,6 @@ class SimulatedHost(Host):
         self.process.end()
 
     @property
-    def boot_id(self) -> str:
-        return str(self._boot_id)
-
-    @property
     def has_power(self) -> bool:
         return self.guard is not None
 

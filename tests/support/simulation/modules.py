@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError
 from blixard.schema.methods import Kind
 from blixard.transport.calls import find_method
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
-from blixard.transport.http.replies import http_status
+from blixard.transport.status import http_status
 from tests.support.simulation import threads
 from tests.support.simulation.cluster import SimulatedCluster
 from tests.support.simulation.peers import ClientConnection

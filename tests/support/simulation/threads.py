@@ -117,6 +117,9 @@ class LoopThread:
 
     run = staticmethod(run)
 
+    def close(self) -> None:
+        pass
+
     def iterate(self, make: Callable[[], AsyncGenerator[T, None]]) -> Iterator[T]:
         async def collect() -> list[T]:
             return [item async for item in make()]
