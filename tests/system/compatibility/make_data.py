@@ -30,6 +30,7 @@ from tests.system.compatibility.version import (
     V0_10,
     V0_16,
     V0_17,
+    V0_18,
     Release,
     rewrite_paths,
     run_workload,
@@ -37,6 +38,7 @@ from tests.system.compatibility.version import (
     run_workload_0_13,
     run_workload_0_16,
     run_workload_0_17,
+    run_workload_0_18,
 )
 
 SETTINGS = {"consensus.snapshot_every_entries": "20"}
@@ -112,11 +114,13 @@ async def _surviving_voter(
     """The last of three voters, with pools and an encrypted store. Node n2 died with armed VMs."""
 
     def finish(voter: DaemonProcess) -> None:
-        if release in {V0_16, V0_17}:
+        if release.is_at_least(V0_16):
             run_workload_0_16(old_version, "fill", voter.endpoint, str(timeless.SECONDS))
-        if release is V0_17:
+        if release.is_at_least(V0_17):
             directories = str(voter.data_dir), str(root / "nas")
             run_workload_0_17(old_version, "fill", voter.endpoint, *directories)
+        if release.is_at_least(V0_18):
+            run_workload_0_18(old_version, "fill", voter.endpoint, str(voter.data_dir))
         link = run_workload_0_13(old_version, "sign-in", voter.endpoint).strip()
         (voter.data_dir / "session").write_text(redeem(voter, link)["token"])
         cluster.daemons["n2"].kill()
@@ -135,12 +139,15 @@ async def _surviving_voter(
             )
         for file, run in (("seen.json", run_workload), ("seen-0.13.json", run_workload_0_13)):
             (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
-        if release in {V0_16, V0_17}:
+        if release.is_at_least(V0_16):
             seen = run_workload_0_16(old_version, "look", voter.endpoint)
             (voter.data_dir / "seen-0.16.json").write_text(seen)
-        if release is V0_17:
+        if release.is_at_least(V0_17):
             seen = run_workload_0_17(old_version, "look", voter.endpoint)
             (voter.data_dir / "seen-0.17.json").write_text(seen)
+        if release.is_at_least(V0_18):
+            seen = run_workload_0_18(old_version, "look", voter.endpoint)
+            (voter.data_dir / "seen-0.18.json").write_text(seen)
         voter.stop()
         (voter.data_dir / "permits").unlink()  # a link into the run directory
         (root / "token").rename(work / "token")
@@ -151,7 +158,7 @@ async def _surviving_voter(
     timeless.backdate(old_version)
     # The long lease keeps the VMs of n2 from failing over before a test asks for that.
     settings = SETTINGS | timeless.SETTINGS | {"ha.lease_seconds": "3600"}
-    if release is V0_17:
+    if release.is_at_least(V0_17):
         settings |= work_0_17.SETTINGS
     async with populated_cluster(old_version, root, settings) as cluster:
         await asyncio.to_thread(finish, cluster.daemons["n1"])

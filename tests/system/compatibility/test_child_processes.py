@@ -24,7 +24,15 @@ from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ANY_PORT, ROOT, DaemonProcess, scratch_directory
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
-from tests.system.compatibility.version import RELEASES, V0_13, V0_16, V0_17, Release, run_with
+from tests.system.compatibility.version import (
+    RELEASES,
+    V0_13,
+    V0_16,
+    V0_17,
+    V0_18,
+    Release,
+    run_with,
+)
 from tests.system.compatibility.work_0_13 import pools_are_usable
 
 REMEDY = "systemctl restart blixardd"
@@ -101,7 +109,10 @@ def use_other_children(client: Client, root: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("running", "installed"),
-    [(V0_13, None), (V0_16, None), (V0_17, None), (None, V0_16), (None, V0_17)],
+    [
+        *((release, None) for release in (V0_13, V0_16, V0_17, V0_18)),
+        *((None, release) for release in (V0_16, V0_17, V0_18)),
+    ],
     ids=lambda release: release.version if release else "current",
 )
 async def test_each_child_works_or_refuses_before_it_writes(
@@ -122,6 +133,13 @@ async def test_each_child_works_or_refuses_before_it_writes(
             children = ["-f", "-P", str(daemon.pid), "store_io"]
             subprocess.run(["pkill", "-KILL", *children], check=True)
             wait_until(lambda: subprocess.run(["pgrep", *children], check=False).returncode)
+            if all(each is None or each.is_at_least(V0_18) for each in (running, installed)):
+                client.init_vm_backup_store("late")  # Both versions name their operations.
+                client.backup_vm("web", store="late")
+                copy = root / "restored-late"
+                client.restore_vm_file("web", "/greeting", copy, store="late", node="n1")
+                assert copy.read_text() == "hello"
+                return
             with pytest.raises(BlixardError) as refusal:
                 client.init_vm_backup_store("late")
             assert REMEDY in (daemon.log if running is V0_13 else refusal.value.message)

@@ -18,7 +18,7 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.waiting import wait_until
-from tests.system.compatibility import work_0_17
+from tests.system.compatibility import timeless, work_0_17
 from tests.system.compatibility.version import (
     RELEASES,
     ROOT_MARK,
@@ -26,6 +26,7 @@ from tests.system.compatibility.version import (
     V0_10,
     V0_16,
     V0_17,
+    V0_18,
     Release,
     rewrite_paths,
     run_in_directory,
@@ -46,10 +47,10 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
         yield f"{path}: {old!r} became {new!r}"
 
 
-def start_on_release_data(
+def unpack_release_data(
     daemon: DaemonProcess, release: Release, *, rebooted: bool = False
 ) -> DaemonProcess:
-    """Start the daemon on a copy of a release's data.
+    """Give the daemon a copy of a release's data, and the settings that the data needs.
 
     :param rebooted: whether the host has booted since the release ran. A boot starts VMs.
     """
@@ -65,16 +66,28 @@ def start_on_release_data(
         daemon.settings["backup.keys"] = f"nas={daemon.root}/nas.key"
     if (daemon.root / "pools").exists():
         daemon.prelude = run_in_directory(daemon.root)
-    if release is V0_17:
+    if release.is_at_least(V0_17):
         daemon.settings |= work_0_17.SETTINGS
-    daemon.start()
+    if release.is_at_least(V0_18):
+        daemon.prelude += timeless.KEEP_TRASH
+    return daemon
+
+
+def start_on_release_data(
+    daemon: DaemonProcess, release: Release, *, rebooted: bool = False
+) -> DaemonProcess:
+    """Start the daemon after `unpack_release_data`."""
+    unpack_release_data(daemon, release, rebooted=rebooted).start()
     return daemon
 
 
 @pytest.mark.parametrize(
     "release",
-    # The data of 0.17.0 has every kind of resource that the data of 0.16.0 has.
-    [pytest.param(each, marks=pytest.mark.long if each is V0_16 else ()) for each in RELEASES],
+    # The data of 0.18.0 has every kind of resource that the data of 0.16.0 and 0.17.0 has.
+    [
+        pytest.param(each, marks=pytest.mark.long if each in {V0_16, V0_17} else ())
+        for each in RELEASES
+    ],
     ids=lambda release: release.version,
 )
 def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Release) -> None:

@@ -13,12 +13,14 @@ from ansible_collections.blixard.core.tests.unit.values import options
 from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
-from tests.system.compatibility.version import V0_13, V0_17, Release
+from tests.system.compatibility.version import V0_13, V0_17, V0_18, Release
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 
-@pytest.mark.parametrize("release", [V0_13, V0_17, None], ids=["0.13.0", "0.17.0", "current"])
+@pytest.mark.parametrize(
+    "release", [V0_13, V0_17, V0_18, None], ids=["0.13.0", "0.17.0", "0.18.0", "current"]
+)
 def test_a_pool_that_was_lost_just_now_is_a_regression(release: Release | None) -> None:
     params = options(NODE_HEALTH_INFO, name="n1", wait_timeout=30)
     with scratch_directory() as root:

@@ -17,7 +17,14 @@ from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import is_unavailable, wait_until
 from tests.system.compatibility.cluster_0_13 import check_disks, ha_disks, populated_cluster
 from tests.system.compatibility.test_data import differences
-from tests.system.compatibility.version import V0_13, V0_16, V0_17, Release, run_workload_0_13
+from tests.system.compatibility.version import (
+    V0_13,
+    V0_16,
+    V0_17,
+    V0_18,
+    Release,
+    run_workload_0_13,
+)
 from tests.system.compatibility.work_0_13 import HA_VMS, are_protected
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
@@ -66,8 +73,8 @@ def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster, old_l
 
 @pytest.mark.parametrize(
     ("release", "level"),
-    [(V0_13, 18), (V0_16, 20), (V0_17, 21)],
-    ids=["0.13.0", "0.16.0", "0.17.0"],
+    [(V0_13, 18), (V0_16, 20), (V0_17, 21), (V0_18, 22)],
+    ids=["0.13.0", "0.16.0", "0.17.0", "0.18.0"],
 )
 async def test_vms_fail_over_automatically_after_a_rolling_upgrade(
     tmp_path: Path, release: Release, level: int

@@ -16,11 +16,14 @@ _START = datetime(2020, 1, 1, tzinfo=UTC)
 _DAYS = 36500
 SECONDS = _DAYS * 86400
 SETTINGS = {"ui.session_seconds": str(SECONDS)}
+KEEP_TRASH = f"\nfrom blixard.reconcile.deletion import entries; entries.TRASH_DAYS = {_DAYS}"
+"""A line for the prelude of the current daemon. A trash entry does not store its expiry."""
 _EDITS = (
     ("security/certificates.py", "timedelta(days=3650)", f"timedelta(days={_DAYS})"),
     ("security/certificates.py", "timedelta(days=365)", f"timedelta(days={_DAYS})"),
     ("config/settings.py", "ge=60, le=604_800", "ge=60"),
     ("model/deleted_vm.py", "365 * 86_400", str(SECONDS)),
+    ("model/trash.py", "TRASH_DAYS = 7", f"TRASH_DAYS = {_DAYS}"),
 )
 
 

@@ -22,13 +22,18 @@ class Release(NamedTuple):
         """The archive of a node's data, created by `make_data`."""
         return Path(__file__).with_name(f"data-{self.version}.tar.xz")
 
+    def is_at_least(self, other: Release) -> bool:
+        """Return whether this release is `other` or a later release."""
+        return RELEASES.index(self) >= RELEASES.index(other)
+
 
 V0_5 = Release("0.5.0", "ff1f3ae169678a86f93bd8e85b3544772aa553de")
 V0_10 = Release("0.10.0", "3cfcc7683e353ce5e1bf36426630a90d559abd99")
 V0_13 = Release("0.13.0", "92ac14e89ea5f0d518fdd68cb6b154f2f953e89c")
 V0_16 = Release("0.16.0", "aefa3d6f8402f455be87f595b22a1993e303947a")
 V0_17 = Release("0.17.0", "0968f4a2bab519fcc454f63e069f85c0116f39cc")
-RELEASES = (V0_5, V0_10, V0_13, V0_16, V0_17)
+V0_18 = Release("0.18.0", "bfc91bd36a2d652e05453f03d1671a848c2001d1")
+RELEASES = (V0_5, V0_10, V0_13, V0_16, V0_17, V0_18)
 COMMIT = V0_5.commit
 ROOT_MARK = "/THE-ROOT"
 """The placeholder in an archive for the directory in which the node ran."""
@@ -46,10 +51,12 @@ def run_in_directory(directory: Path) -> str:
 
 
 def rewrite_paths(data_dir: Path, old: str, new: str) -> None:
-    """Rewrite the absolute paths in the fake hypervisor's files. The node's own data has none."""
+    """Rewrite the absolute paths in the fake hypervisor's files and in the trash's entries."""
     patterns = (
         "fake/**/*.json",
         "vms/*/root.*",
+        "trash/*.json",
+        "seen-0.18.json",
         "standby/*/disk-*.qcow2",
         "../pools/**/root.qcow2",
     )
@@ -97,3 +104,8 @@ def run_workload_0_16(program: Path, *command: str) -> str:
 def run_workload_0_17(program: Path, *command: str) -> str:
     """Run work_0_17.py with the given version's client, and return its output."""
     return run_with(program, str(WORK.with_name("work_0_17.py")), *command)
+
+
+def run_workload_0_18(program: Path, *command: str) -> str:
+    """Run work_0_18.py with the given version's client, and return its output."""
+    return run_with(program, str(WORK.with_name("work_0_18.py")), *command)

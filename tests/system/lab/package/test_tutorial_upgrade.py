@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import yaml
 
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
@@ -67,20 +66,12 @@ class Site:
         return run_in_session(self.session, READ_BOOT_ID), second
 
 
-def add_display(playbook: Path) -> None:
-    """Debian's GRUB needs a video card, which version 0.17.0 gives only to a VM with a display."""
-    plays = yaml.safe_load(playbook.read_text())
-    plays[0]["tasks"][0]["blixard.core.blixard_vm"]["graphics"] = "vnc"
-    playbook.write_text(yaml.safe_dump(plays))
-
-
 @pytest.fixture(scope="module")
 def site() -> Iterator[Site]:
     """A cluster of the last release, whose reader has changed to the current checkout."""
     with tutorial_reader("root") as reader:
         current = reader.checkout
         reader.checkout = extract_version(RELEASES[-1].commit, reader.home / "released", ".")
-        add_display(reader.checkout / "playbooks/first_vm.yml")
         reader.run(INVENTORY)
         reader.run(BOOTSTRAP)
         with reader.start(LOGIN) as session:

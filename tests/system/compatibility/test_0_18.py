@@ -1,0 +1,126 @@
+"""The resources that version 0.18.0 has added: its data, and its client, CLI and collection."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from blixard.client.blocking import Client
+from blixard.hypervisor.fake.content import DiskContent
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.errors import BlixardError
+from blixard.model.replicated import descriptions
+from blixard.model.vm import WaitCondition
+from tests.conftest import Daemons
+from tests.daemon.cluster.test_members import run_recovery
+from tests.support.programs.released_versions import extract_version
+from tests.support.waiting import wait_until
+from tests.system.compatibility.cluster_0_13 import create_storage
+from tests.system.compatibility.test_data import (
+    differences,
+    start_on_release_data,
+    unpack_release_data,
+)
+from tests.system.compatibility.test_released_clients import run_playbook
+from tests.system.compatibility.version import V0_18, run_with, run_workload, run_workload_0_18
+from tests.system.compatibility.work_0_18 import LOCK_OWNER, WRITTEN, describe
+
+PLAY = """
+- hosts: localhost
+  gather_facts: false
+  tasks:
+    - {name: Trash, blixard.core.blixard_trash_info: {}}
+    - {name: Purge, blixard.core.blixard_trash: {node: n1, id: "ENTRY", state: absent}}
+    - {name: Lock, blixard.core.blixard_maintenance_lock: {owner: alice, state: released}}
+    - {name: Tenant, blixard.core.blixard_tenant_info: {tenant: sales}}
+    - {name: Health, blixard.core.blixard_node_health_info: {name: n1}}
+"""
+
+
+def has_old_data(disk: Path) -> bool:
+    offset, data = WRITTEN
+    return DiskContent(disk).read(offset, len(data)) == data
+
+
+def test_old_descriptions_are_read_completely(daemons: Daemons) -> None:
+    """A node treats a description that it cannot decode as missing, and reports no error."""
+    paths = list(unpack_release_data(daemons(), V0_18).data_dir.glob("descriptions/*"))
+    assert {path.name.split("-")[0] for path in paths} == {"node", "old", "replica", "vm", "volume"}
+    for stored in map(Path.read_bytes, paths):
+        description = descriptions.decode(stored)
+        assert description, stored
+        encoded = descriptions.encode(description)
+        assert list(differences(json.loads(stored), json.loads(encoded))) == []
+
+
+@pytest.mark.slow
+def test_old_trash_lock_and_former_root_disk_are_usable(daemons: Daemons) -> None:
+    daemon = start_on_release_data(daemons(), V0_18)
+    before = json.loads((daemon.data_dir / "seen-0.18.json").read_text())
+    assert all(before.values())
+    del before["old_disks"][0]["paths"]  # The log names the directory in which the release ran.
+    with Client(daemon.endpoint) as client:
+        assert list(differences(before, describe(client))) == []
+        restored = client.restore_from_trash(before["trash"][0]["id"]).entry
+        assert restored and has_old_data(Path(*restored.paths))
+
+        with pytest.raises(BlixardError, match=LOCK_OWNER):
+            client.acquire_maintenance_lock("bob")
+        assert client.release_maintenance_lock(LOCK_OWNER).changed
+
+        disk = Layout(daemon.data_dir).vm(client.stop_vm("rebuilt", force=True).uuid).disk
+        client.wait_vm("rebuilt", [WaitCondition.STOPPED], timeout_seconds=600.0)
+        assert not has_old_data(disk)
+        client.recover_vm("rebuilt", old_disk=before["old_disks"][0]["id"])
+        client.start_vm("rebuilt")
+        client.wait_vm("rebuilt", [WaitCondition.RUNNING], timeout_seconds=600.0)
+        assert has_old_data(disk)
+
+
+@pytest.mark.slow
+def test_cluster_is_rebuilt_from_old_descriptions(daemons: Daemons) -> None:
+    """Only a signed description in the shared pool has the record of the VM ``ha-shared``."""
+    daemon = unpack_release_data(daemons(), V0_18)
+    seen = json.loads((daemon.data_dir / "seen.json").read_text())
+    shutil.rmtree(daemon.data_dir / "raft")
+    run_recovery(daemon, "--rebuild", "--yes")
+    daemon.start()
+    with Client(daemon.endpoint) as client:
+        expected = {vm["uuid"]: vm["spec"]["name"] for vm in seen["vms"]}
+        assert "ha-shared" in expected.values()
+        wait_until(
+            lambda: {vm.uuid: vm.spec.name for vm in client.list_vms()},
+            "the catch-up has found every VM",
+            holds=lambda found: found == expected,
+        )
+
+
+@pytest.mark.long
+@pytest.mark.slow
+def test_client_cli_and_collection_of_0_18_work(daemons: Daemons, tmp_path: Path) -> None:
+    old_version = extract_version(
+        V0_18.commit, tmp_path / "earlier", "blixard", "ansible_collections"
+    )
+    daemon = daemons()
+    daemon.settings |= create_storage(old_version, daemon.root)
+    daemon.start()
+    run_workload(old_version, "fill", daemon.endpoint, str(tmp_path))
+    with Client(daemon.endpoint) as client:
+        client.init_vm_backup_store()
+        run_workload_0_18(old_version, "fill", daemon.endpoint, str(daemon.data_dir))
+        replies = json.loads(run_workload_0_18(old_version, "look", daemon.grpc_endpoint))
+        assert list(differences(replies, describe(client))) == []
+    entry_id = replies["trash"][0]["id"]
+    for args, expected in (
+        ("trash list", entry_id),
+        ("tenant show sales", "transferred"),
+        ("vm show addressed", "192.0.2.5"),
+    ):
+        command = ("-m", "blixard.cli", *args.split())
+        assert expected in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
+    for changed in (2, 0):
+        recap = run_playbook(old_version, daemon, tmp_path, PLAY.replace("ENTRY", entry_id))
+        assert f"changed={changed} unreachable=0 failed=0" in recap
