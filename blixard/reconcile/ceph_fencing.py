@@ -23,6 +23,8 @@ from blixard.model.replicated.ceph_clients import (
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.ceph_clients import blocklisted_disks, disk_turns, is_complete
 from blixard.state.pools.disks import StoredDisk
@@ -33,7 +35,7 @@ _log = structlog.get_logger(__name__)
 def needs_listing(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the VM's node should record the guest's clients now."""
     is_wanted = vm.spec.ha is HaMode.RESTART or vm.ceph_clients is not UNSET
-    is_busy = vm.moving is not UNSET or vm.recovering or vm.deleting
+    is_busy = vm.deleting or vm_activities.has_effect(vm, Effect.RELOCATES)
     return is_wanted and not is_busy and not is_complete(state, vm)
 
 

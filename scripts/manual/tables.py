@@ -44,14 +44,15 @@ def activities() -> list[str]:
         )
     rows += ["", "## Activities", ""]
     rows.append(
-        "| activity | reserves | the disks are | at a host shutdown | at the node's removal |"
+        "| activity | effects | reserves | the disks are | at a host shutdown "
+        "| at the node's removal |"
     )
-    rows.append("|---|---|---|---|---|")
+    rows.append("|---|---|---|---|---|---|")
     for activity, traits in TRAITS.items():
         cells = (", ".join(traits.reserves), traits.disks, traits.at_shutdown, traits.at_removal)
-        rows.append(f"| {activity} | {' | '.join(cells)} |")
+        rows.append(f"| {activity} | {', '.join(traits.effects)} | {' | '.join(cells)} |")
     for node_activity, fates in NODE_TRAITS.items():
-        rows.append(f"| node: {node_activity} | | | {fates.at_shutdown} | {fates.at_removal} |")
+        rows.append(f"| node: {node_activity} | | | | {fates.at_shutdown} | {fates.at_removal} |")
     return rows
 
 

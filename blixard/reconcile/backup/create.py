@@ -49,7 +49,7 @@ from blixard.model.vm_backup import VmBackup, oldest_first
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.activities import node_activities, vm_activities
-from blixard.state.activities.kinds import REMOTE_READS, Action, NodeAction
+from blixard.state.activities.kinds import REMOTE_READS, Action, Effect, NodeAction
 from blixard.state.backup.findings import recorded_findings, source_finding
 from blixard.state.pools import disks as pools
 from blixard.state.vm.firmware_state import (
@@ -343,7 +343,9 @@ class _BackupJob:
                 why = "the guest writes faster than the backup store can accept the data"
             except BlixardError as error:
                 current_vm = self._current_vm()
-                changed = current_vm.moving is not UNSET or current_vm.restoring is not UNSET
+                changed = vm_activities.has_effect(
+                    current_vm, Effect.RELOCATES, Effect.DISCARDS_DISKS
+                )
                 if (
                     error.code is not Code.CONFLICT
                     and not changed

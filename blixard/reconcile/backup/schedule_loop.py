@@ -115,7 +115,9 @@ class ScheduleLoop:
 
     async def _watch_state(self) -> None:
         state = self._ports.state
-        inputs = attrgetter("schedules", "runs", "vms", "restore_pause", "catch_up")
+        inputs = attrgetter(
+            "schedules", "runs", "vms", "volumes", "old_disks", "restore_pause", "catch_up"
+        )
         async for _ in self._ports.watch(lambda: inputs(state()) if state().schedules else ()):
             if state().schedules:
                 self._wakeup.set()

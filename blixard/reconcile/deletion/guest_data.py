@@ -13,6 +13,8 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.trash import TrashKind
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.reconcile.pools.paths import DiskPaths
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import StoredDisk, disks_of, root_disk, volume_disk
 
@@ -126,7 +128,7 @@ def is_current(paths: DiskPaths, data: GuestData) -> bool:
     vm = state.vms.get(data.key)
     if (
         vm
-        and not (vm.deleting or vm.restoring)
+        and not vm_activities.has_effect(vm, Effect.DISCARDS_DISKS)
         and (vm.node == paths.node or vm.location.is_shared)
     ):
         if data.kind is TrashKind.VM and vm.node == paths.node:

@@ -17,6 +17,8 @@ from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.deletion.guest_data import is_current, record_summary
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.pools.paths import DiskPaths
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 
 _log = structlog.get_logger(__name__)
 
@@ -156,7 +158,7 @@ def _would_be_overwritten(gate: DeletionGate, entry: Entry) -> bool:
         return key in state.replicas_by_node.get(node, ())
     vm, old_disk = state.vms.get(key), state.old_disks.get(key)
     return (
-        bool(vm and vm.node == node and (vm.deleting or vm.restoring))
+        bool(vm and vm.node == node and vm_activities.has_effect(vm, Effect.DISCARDS_DISKS))
         or bool(old_disk and old_disk.deleting)
         or key in state.deleted_vms
         or any(volume.uuid == key and volume.deleting for volume in state.volumes.values())

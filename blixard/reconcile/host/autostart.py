@@ -13,14 +13,14 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import cache
 from typing import NamedTuple
 
-from msgspec import UNSET
-
 from blixard.model.base import Value
 from blixard.model.replicated.records import VmRecord
 from blixard.model.start_order import awaited_tenants, has_turn, lowest_orders
 from blixard.model.syntax.durations import roughly
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 
 START_TIMEOUT_SECONDS = 60.0
@@ -43,7 +43,7 @@ class BootRecord(Value, frozen=True):
 
 
 def current_boot_record(
-    stored: BootRecord | None, boot_id: str, vms: Iterable[VmRecord]
+    state: ClusterState, stored: BootRecord | None, boot_id: str, vms: Iterable[VmRecord]
 ) -> BootRecord:
     """Return the record of the current boot. Call this before the VMs are reconciled.
 
@@ -55,16 +55,16 @@ def current_boot_record(
         return BootRecord(id=boot_id)
     if stored.id == boot_id:
         return stored
-    due = {vm.uuid: vm.power_generation for vm in vms if _should_autostart(vm, stored.due)}
+    due = {vm.uuid: vm.power_generation for vm in vms if _should_autostart(state, vm, stored.due)}
     return BootRecord(id=boot_id, due=due)
 
 
-def _should_autostart(vm: VmRecord, due: Mapping[str, int]) -> bool:
+def _should_autostart(state: ClusterState, vm: VmRecord, due: Mapping[str, int]) -> bool:
     """Return whether the VM starts automatically after this boot.
 
     :param due: the VMs that were still due from the previous boot.
     """
-    if vm.deleting or vm.clone_of is not UNSET or _has_conflicting_request(vm):
+    if vm_activities.obstacle(state, vm, Action.AUTOSTART) or _has_conflicting_request(vm):
         return False
     if not vm.settled and vm.power is Power.RUNNING and vm.action not in _RUNNING_GUEST_ACTIONS:
         # A start was pending when the host went down, so request a new start. The old request is
@@ -201,7 +201,7 @@ def earlier_remote_vms(state: ClusterState, node: str, turns: Mapping[str, int])
         for vm in state.vms.values()
         if vm.spec.autostart_order < limits.get(vm.owner, 0)
         if vm.node != node and vm.node not in state.cordons
-        if _should_autostart(vm, {})
+        if _should_autostart(state, vm, {})
     ]
 
 

@@ -100,7 +100,7 @@ class AutostartLoop:
         if self._ports.state().device_classes:
             await report_devices(self._ports)  # A boot can change the addresses of devices.
         stored = await in_thread(self._load_record)
-        boot = current_boot_record(stored, self._boot_id, self._vms().values())
+        boot = current_boot_record(self._ports.state(), stored, self._boot_id, self._vms().values())
         if boot.due and boot != stored:
             waits = cordon_message(self._ports.state(), self._ports.node) or "nothing"
             _log.info("host has booted, autostarting VMs", vms=len(boot.due), waits_for=waits)

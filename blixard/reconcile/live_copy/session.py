@@ -33,6 +33,8 @@ from blixard.reconcile.live_copy.job import DraftWriter
 from blixard.reconcile.live_copy.source import LiveSource, SourceFactory
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import live_copy_files as copy_files
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.pools.disks import disks_of
 
 _log = structlog.get_logger(__name__)
@@ -78,7 +80,7 @@ class LiveCopySessions:
 
     async def advance(self, vm: VmRecord) -> None:
         await self.wait_if_ended(vm.uuid)
-        if vm.live_copy and not (vm.restoring or vm.deleting):
+        if vm.live_copy and not vm_activities.has_effect(vm, Effect.DISCARDS_DISKS):
             await self._ensure(vm).merge(vm)
 
     async def prepare_boot(self, vm: VmRecord) -> None:

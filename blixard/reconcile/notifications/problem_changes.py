@@ -17,6 +17,8 @@ from blixard.model.replicated.notifications import (
     problem_key,
 )
 from blixard.reconcile.notifications import timers
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.notifications import OUTAGE_KINDS
@@ -116,4 +118,6 @@ def _expects_failover(state: ClusterState, problem: Problem) -> bool:
     if vm is None:
         return False
     will_fail_over = vm.is_armed and unreachable_since(state, vm.node)
-    return bool(will_fail_over or vm.recovering or vm.current_attempt or vm.current_handover)
+    return bool(
+        will_fail_over or vm.current_attempt or vm_activities.has_effect(vm, Effect.FAILS_OVER)
+    )

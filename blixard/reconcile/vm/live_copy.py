@@ -7,6 +7,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_forced_off
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 
 
 async def advance_live_copy(ports: ReconcilePorts, vm: VmRecord) -> None:
@@ -14,7 +16,7 @@ async def advance_live_copy(ports: ReconcilePorts, vm: VmRecord) -> None:
 
     :raises BlixardError: UNAVAILABLE while a pivot is not concluded.
     """
-    is_copying = bool(vm.live_copy) and not (vm.deleting or vm.restoring)
+    is_copying = bool(vm.live_copy) and not vm_activities.has_effect(vm, Effect.DISCARDS_DISKS)
     # A QEMU that hangs would block the merge, and thereby the stop.
     if is_copying and is_forced_off(vm) and await ports.backend.observe(vm.uuid):
         await ports.backend.destroy(vm.uuid)

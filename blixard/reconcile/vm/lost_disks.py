@@ -21,6 +21,8 @@ from blixard.reconcile.vm.disk_checks import report_damage
 from blixard.reconcile.vm.lost_firmware import refresh_firmware_state
 from blixard.reconcile.vm.plan import is_off
 from blixard.reconcile.vm.pool_files import disk_exists
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import StoredDisk, disks_of
 from blixard.state.vm.lost_disks import has_had_root_disk, lost_disks
 
@@ -69,11 +71,8 @@ class DiskPresence:
             self._is_new = False
         is_on = observed is not None and not is_off(observed)
         if (
-            vm.deleting
-            or vm.recovering
-            or vm.restoring
-            or vm.live_copy
-            or vm.clone_of
+            vm_activities.obstacle(self._ports.state(), vm, Action.FIND_LOSSES)
+            or vm_activities.has_partial_disks(self._ports.state(), vm)
             or (is_on and not lost_disks(vm))
         ):
             self._recheck_at = 0.0

@@ -21,6 +21,8 @@ from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.plan import is_off
 from blixard.reconcile.vm.revert import is_reverted
 from blixard.reconcile.vm.takeover import load_boot_state
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import root_disk
 from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.firmware_state import (
@@ -39,7 +41,7 @@ async def refresh_firmware_state(
     """Bring the record up to date with the files. Return whether the record has changed."""
     if observed is None or not used_parts(vm.spec) or ports.state().level < FIRMWARE_STATE_LEVEL:
         return False
-    if vm.deleting or vm.recovering or vm.restoring or vm.clone_of:
+    if vm_activities.obstacle(ports.state(), vm, Action.FIND_LOSSES):
         return False
     recorded, files = vm.firmware_state or FirmwareStateRecord(), FirmwareFiles.of(ports, vm)
     if is_reverted(vm, observed):

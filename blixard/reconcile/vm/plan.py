@@ -21,6 +21,8 @@ from blixard.reconcile.vm.domain_names import substitute_name
 from blixard.reconcile.vm.memory import memory_mismatch_message
 from blixard.reconcile.vm.reported_addresses import reported_addresses
 from blixard.reconcile.vm.status import derive_status
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 
 ACPI_REPEAT_SECONDS = 5.0
 """The interval between presses of the power button, which a booting guest can miss."""
@@ -131,7 +133,9 @@ def is_guest_newer(record: VmRecord, observed: Observation) -> bool:
 
     That happens if the VM has no description. Applying the record could unplug newer volumes.
     """
-    has_request = record.deleting or record.live_change or record.restoring or record.recovering
+    has_request = record.live_change or vm_activities.has_effect(
+        record, Effect.DISCARDS_DISKS, Effect.RELOCATES
+    )
     is_newer = not is_off(observed) and observed.revision > record.config_revision
     return is_newer and record.settled and not has_request
 

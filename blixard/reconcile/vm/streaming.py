@@ -9,7 +9,6 @@ from __future__ import annotations
 import time
 
 import structlog
-from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Observation
@@ -20,6 +19,8 @@ from blixard.model.vm import Power, SnapshotState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
 from blixard.reconcile.vm.plan import is_disk_too_small
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 from blixard.state.images.sources import source_nodes
@@ -87,7 +88,7 @@ async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Ob
     """
     # Do not switch during a restore from a backup. The record then names the image of the restored
     # disk, which may differ from the image that the current disk streams.
-    if not observed.streaming or record.deleting or record.restoring is not UNSET:
+    if not observed.streaming or vm_activities.has_effect(record, Effect.DISCARDS_DISKS):
         return False
     stream = ports.streams.ensure(record)
     if time.monotonic() < stream.switch_retry_at:

@@ -17,7 +17,6 @@ from functools import partial
 from typing import NamedTuple
 
 import msgspec
-from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.host import nvram_tpm
@@ -30,6 +29,8 @@ from blixard.model.vm import Firmware, VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.pool_files import disk_exists
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.catch_up_status import needs_scan
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import disks_of, is_shared, root_disk
@@ -69,7 +70,7 @@ class FailoverFiles:
             return []  # A restored record may predate the VM's move to another node or pool.
         self._earlier, self._saved, errors = self._saved, {}, []
         for vm in state.vms_on(node):
-            is_idle = vm.moving is UNSET and not (vm.deleting or vm.recovering)
+            is_idle = not (vm.deleting or vm_activities.has_effect(vm, Effect.RELOCATES))
             if vm.location.pool == pool and is_idle and vm.report.state is not VmState.CREATING:
                 try:
                     await self.save(vm, pool, is_periodic=True)

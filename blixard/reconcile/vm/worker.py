@@ -62,6 +62,8 @@ from blixard.reconcile.vm.revert import (
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
 from blixard.reconcile.vm.steps import StepExecutor
 from blixard.reconcile.vm.streaming import switch_if_stored
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import disks_of, moving_disk, volume_disk
 
 _log = structlog.get_logger(__name__)
@@ -140,9 +142,10 @@ class VmWorker:
         async with ports.vm_locks.lock(self._uuid):
             state = ports.state()
             record = state.vms.get(self._uuid)
-            if record is None or record.node != ports.node or record.moving is not UNSET:
+            if record is None or record.node != ports.node:
                 return
-            if moving_disk(state, record) or has_old_files(state, self._uuid, ports.node):
+            is_busy = vm_activities.obstacle(state, record, Action.FIND_LOSSES)
+            if is_busy or has_old_files(state, self._uuid, ports.node):
                 return
             if await self._disks.refresh(record, await ports.backend.observe(self._uuid)):
                 self._failed_revision = 0  # A disk may be back.

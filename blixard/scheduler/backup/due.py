@@ -12,15 +12,13 @@ from collections.abc import Callable, Iterator
 from datetime import datetime, time, timedelta, tzinfo
 from typing import NamedTuple
 
-from msgspec import UNSET
-
 from blixard.model.cluster import CLOCKS_DIFFER_MS
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import RunRecord, RunState, ScheduledVm, ScheduleRecord
 from blixard.model.syntax.times_of_day import WEEKDAYS
 from blixard.model.vm import VmState
 from blixard.state.activities import vm_activities
-from blixard.state.activities.kinds import Action, Activity
+from blixard.state.activities.kinds import Action
 from blixard.state.backup.schedules import covered_vms, last_run
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -116,10 +114,11 @@ def next_backups_on(
 ) -> list[DueBackup]:
     """Return each schedule's next backup for each VM of a node, earliest due time first.
 
-    Omits running backups, paused schedules, and VMs that are being migrated, created or copied.
+    Omits running backups, paused schedules, and backups that would have to wait. A waiting backup
+    would occupy one of the node's few slots.
     """
     due = []
-    vms = [vm for vm in state.vms_on(node) if _can_back_up(vm)]
+    vms = [vm for vm in state.vms_on(node) if _can_back_up(state, vm)]
     for schedule in state.schedules.values():
         zone = zones(schedule.spec.time_zone)
         for vm in () if schedule.spec.paused else filter(schedule.covers, vms):
@@ -173,19 +172,14 @@ def _vm_status(
         tried_at_ms=0 if run is None else run.began_ms,
         retry_at_ms=retry and max(retry, due_ms),
         failures=0 if run is None else run.failures,
-        message=(
-            late
-            and (
-                unreachable
-                or vm_activities.wait_reason(state, vm, Action.BACK_UP, only=[Activity.LIVE_COPY])
-            )
-        )
+        message=(late and (unreachable or vm_activities.wait_reason(state, vm, Action.BACK_UP)))
         or ("" if run is None else run.message),
     )
 
 
-def _can_back_up(vm: VmRecord) -> bool:
-    return vm.moving is UNSET and vm.state is not VmState.CREATING and not vm.live_copy
+def _can_back_up(state: ClusterState, vm: VmRecord) -> bool:
+    is_created = vm.state is not VmState.CREATING
+    return is_created and not vm_activities.obstacle(state, vm, Action.BACK_UP)
 
 
 def _is_in_future(time_ms: int, now_ms: int) -> bool:

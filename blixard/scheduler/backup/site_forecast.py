@@ -10,6 +10,8 @@ from blixard.model.recovery_point import RecoveryPoint, best_point, describe_poi
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point
 from blixard.scheduler.backup.choice import history_of
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of
 
@@ -48,7 +50,7 @@ def forecast(
     forecasts = []
     for vm in sorted(state.vms_sorted(), key=lambda vm: vm.spec.autostart_order):
         own = history_of(vm, state.cluster_id, by_uuid.pop(vm.uuid, ()))
-        if not (vm.deleting or vm.drill):
+        if not vm_activities.has_effect(vm, Effect.REMOVES_VM):
             point = best_of(own)
             forecasts.append(VmForecast(vm.name, _loss(state, vm, own, point, lost_pools), point))
     for found in by_uuid.values():

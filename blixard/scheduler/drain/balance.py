@@ -27,6 +27,8 @@ from blixard.scheduler.placement.replica_warnings import drops_replica
 from blixard.scheduler.placement.scores import soft_affinity_counts
 from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.scheduler.vm.update import effective_power
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement.capacity import node_capacity
@@ -216,12 +218,11 @@ def can_migrate(state: ClusterState, vm: VmRecord, excluded_vms: Collection[str]
     """Return whether rebalancing may migrate the VM: it is on, settled and has no home node."""
     return (
         vm.home is UNSET
-        and vm.moving is UNSET
-        and vm.live_copy is UNSET
         and vm.uuid not in excluded_vms
         and vm.settled
         and effective_power(vm) is not Power.STOPPED
         and is_eligible_node(state, vm.node)
+        and not vm_activities.obstacle(state, vm, Action.MIGRATE)
     )
 
 

@@ -22,6 +22,8 @@ from blixard.scheduler.ha import migration_gap
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement import replica_warnings
 from blixard.scheduler.placement.filters import placement_violation
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 
 
@@ -80,7 +82,8 @@ def _violation_warnings(state: ClusterState) -> tuple[str, ...]:
     return tuple(
         f"VM {vm.name} violates a placement rule, and rebalancing cannot migrate the VM: {rule}"
         for vm in state.visible_vms()
-        if not (vm.moving or vm.deleting) and (rule := placement_violation(state, vm))
+        if not vm_activities.has_effect(vm, Effect.RELOCATES, Effect.REMOVES_VM)
+        and (rule := placement_violation(state, vm))
     )
 
 

@@ -27,6 +27,8 @@ from blixard.scheduler.ha import coverage, migration_gap
 from blixard.scheduler.placement import replica_warnings, tcp_paths
 from blixard.scheduler.placement.replica_warnings import format_vm_names
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.placement.capacity import node_capacity
@@ -50,7 +52,9 @@ def vms_to_drain(state: ClusterState, node: str, *, all_vms: bool = False) -> li
     ]
     # A restore drill ends when its node is cordoned, so its temporary VM need not migrate.
     by_uuid = {
-        vm.uuid: vm for vm in (*state.vms_on(node), *incoming) if not (vm.deleting or vm.drill)
+        vm.uuid: vm
+        for vm in (*state.vms_on(node), *incoming)
+        if not vm_activities.has_effect(vm, Effect.REMOVES_VM)
     }
     leaving = (as_settled(vm) for vm in by_uuid.values() if all_vms or is_on(vm))
     return sorted(leaving, key=hardest_first_key)

@@ -26,6 +26,8 @@ from blixard.scheduler.placement import filters
 from blixard.scheduler.placement.scores import soft_affinity_counts
 from blixard.scheduler.vm import ha_checks
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import vms_by_node
 from blixard.state.placement.capacity import capacity_blocker
@@ -135,8 +137,10 @@ def _migration_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
 
 def _due_target(vm: VmRecord) -> str:
     """Return the target of a clone that is ready to migrate, or ''."""
-    is_idle = vm.settled and vm.moving is UNSET and not vm.deleting
-    return vm.clone_target or "" if is_idle and vm.report.state is VmState.STOPPED else ""
+    if not vm.clone_target:
+        return ""
+    is_idle = vm.settled and not vm_activities.has_effect(vm, Effect.RELOCATES, Effect.REMOVES_VM)
+    return vm.clone_target if is_idle and vm.report.state is VmState.STOPPED else ""
 
 
 def plan_clone_migration(state: ClusterState, vm: VmRecord) -> c.BeginMigration | None:

@@ -15,12 +15,14 @@ from blixard.model.vm import VmState
 from blixard.scheduler.recovery import changes
 from blixard.scheduler.recovery.described_records import prepared
 from blixard.scheduler.recovery.findings import Finding
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.catch_up_status import is_settled, needs_scan, subject_of
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.history import is_in_history
 from blixard.state.replication.old_disks import has_awaited_old_disk
 from blixard.state.tables.operations import leftover_operation
-from blixard.state.vm.lost_disks import awaits_rebuilt_root, lost_disks
+from blixard.state.vm.lost_disks import lost_disks
 from blixard.state.vm.retention import vm_of
 
 _Judgement = Verdict | UndecidedData | None
@@ -94,8 +96,7 @@ def _corrects(finding: Finding, origin: RecordOrigin, vm: VmRecord, current: VmR
         return False
     locations = (vm.location, *(volume.location for volume in finding.description.volumes))
     has_work = any(place.target is not None or place.obsolete is not None for place in locations)
-    has_work |= bool(vm.moving or vm.restoring or vm.clone_of or vm.recovering)
-    has_work |= awaits_rebuilt_root(vm)
+    has_work |= vm_activities.awaits_disks(vm) or vm_activities.has_effect(vm, Effect.RELOCATES)
     has_lost_work = has_work and current.unexamined is True
     return bool(origin.change) or has_lost_work
 

@@ -18,11 +18,14 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.recovery.findings import Finding
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Activity, Effect
+from blixard.state.activities.traits import awaits_rebuilt_root
 from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.state_restore import vm_without_work, volume_without_work
 from blixard.state.replication.old_disks import has_awaited_old_disk
-from blixard.state.vm.lost_disks import as_created, awaits_rebuilt_root
+from blixard.state.vm.lost_disks import as_created
 from blixard.state.vm.retention import vm_of
 
 
@@ -62,7 +65,9 @@ def _volume(finding: Finding, volume: VolumeRecord) -> VolumeRecord:
         return as_created(replace(volume_without_work(volume), deleting=False))
     # The node may have yet to create the new volume of a VM, but never where disks are missing.
     vm = finding.description.vm
-    may_be_new = vm is not None and (finding.guest is not None or vm.clone_of or vm.restoring)
+    may_be_new = vm is not None and (
+        finding.guest is not None or vm_activities.has_effect(vm, Effect.CREATES_VOLUMES)
+    )
     return volume if may_be_new else as_created(volume)
 
 
@@ -108,7 +113,7 @@ def _interrupted(migration: OperationRecord, vm: VmRecord) -> OperationRecord:
 
 def _with_power(state: ClusterState, finding: Finding, vm: VmRecord) -> VmRecord:
     """Forget the described power request, whose repetition could stop or revert a guest."""
-    is_pending = bool(vm.restoring or vm.clone_of or vm.recovering)
+    is_pending = vm_activities.awaits_disks(vm, ignoring=[Activity.REBUILD])
     if vm.root_disk_created is False and finding.is_first_hand and not finding.is_active:
         is_pending |= has_awaited_old_disk(state, vm.uuid, vm.node)  # The root disk is replaced.
         is_pending |= awaits_rebuilt_root(vm) and finding.guest is None

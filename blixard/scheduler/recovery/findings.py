@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from blixard.model.replicated.descriptions import DataKind, DataRef, Description, FoundData
 from blixard.model.vm import Power
-from blixard.state.vm.lost_disks import awaits_rebuilt_root
+from blixard.state.activities import vm_activities
 
 
 class Finding(NamedTuple):
@@ -65,9 +65,7 @@ def list_findings(
 def _awaits_files(ref: DataRef, described: Description) -> bool:
     """Tell data that is not in place yet from data that is gone, whose description can linger."""
     vm = described.vm if ref.kind is DataKind.VM else None
-    return vm is not None and bool(
-        vm.restoring or vm.recovering or vm.clone_of or awaits_rebuilt_root(vm)
-    )
+    return vm is not None and vm_activities.awaits_disks(vm)
 
 
 def _order(finding: Finding) -> tuple[object, ...]:

@@ -10,6 +10,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests import ExportPlaybookRequest
 from blixard.model.vm_fields import SETTINGS, Kind
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
 
 
@@ -142,7 +144,7 @@ def _select_vms(state: ClusterState, request: ExportPlaybookRequest) -> list[VmR
     vms = [
         vm
         for vm in state.vms_sorted()
-        if not (vm.deleting or vm.drill)
+        if not vm_activities.has_effect(vm, Effect.REMOVES_VM)
         and request.tenant in {"", vm.owner}
         and (not names or vm.name in names)
     ]

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.vm import Power
 from blixard.services.problems.facts import Facts
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.devices import inventory
 from blixard.state.devices.allocation import allocate, missing_classes
 from blixard.state.devices.requirements import shortage
@@ -17,8 +19,9 @@ def unavailable(facts: Facts) -> Iterator[Problem]:
     """Report each VM that cannot start for lack of a device, or whose guest has lost a device."""
     state = facts.state
     for vm in state.visible_vms():
-        is_busy = vm.deleting or vm.moving or vm.clone_target
-        if not vm.spec.devices or is_busy or unreachable_since(state, vm.node):
+        if not vm.spec.devices or unreachable_since(state, vm.node):
+            continue
+        if vm.clone_target or vm_activities.has_effect(vm, Effect.RELOCATES, Effect.REMOVES_VM):
             continue
         usable, assigned = inventory.usable_groups(state, vm.node), vm.devices_on(vm.node)
         present = [held for held in assigned if inventory.is_among(held.devices, usable)]

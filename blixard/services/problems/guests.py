@@ -12,6 +12,8 @@ from blixard.scheduler.migration.plan import choose_target
 from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.vm.update import effective_power
 from blixard.services.problems.facts import PER_KIND_MAX, Facts
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm.crashes import STABLE_MS
 
@@ -68,7 +70,9 @@ def disconnected_nics(facts: Facts) -> Iterator[Problem]:
 
 
 def _is_in_service(facts: Facts, vm: VmRecord) -> bool:
-    return not (vm.drill or vm.deleting or unreachable_since(facts.state, vm.node))
+    return not (
+        vm_activities.has_effect(vm, Effect.REMOVES_VM) or unreachable_since(facts.state, vm.node)
+    )
 
 
 def _is_in_transit(facts: Facts, vm: VmRecord) -> bool:
@@ -77,7 +81,7 @@ def _is_in_transit(facts: Facts, vm: VmRecord) -> bool:
     A drain migrates a group's VMs one after another, and so separates them for a while.
     """
     state, groups = facts.state, set(vm.spec.placement.together)
-    return bool(vm.moving or vm.recovering) or any(
+    return vm_activities.has_effect(vm, Effect.RELOCATES) or any(
         other.owner == vm.owner and groups.intersection(other.spec.placement.together)
         for operation in (state.operations.values() if groups else ())
         if not operation.ended and (other := state.vms.get(operation.vm))

@@ -27,6 +27,8 @@ from blixard.services.problems.text import join_names, join_reasons
 from blixard.services.views import pending_changes
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import is_lagging, replication_status
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Effect
 from blixard.state.ha.waits import is_awaited
 from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
@@ -120,7 +122,7 @@ def _is_down(facts: Facts, vm: VmRecord) -> bool:
     state = facts.state
     if vm.state is VmState.FAILED or faults.has_disk_error(state, vm):
         return True
-    is_failing_over = vm.recovering or vm.current_attempt or vm.current_handover
+    is_failing_over = vm.current_attempt or vm_activities.has_effect(vm, Effect.FAILS_OVER)
     return bool(faults.vm_fault(state, vm) or (is_failing_over and faults.should_run(state, vm)))
 
 

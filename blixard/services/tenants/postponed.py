@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from blixard.model.governing import TenantResource
 from blixard.model.replicated.records import VmRecord
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action, Effect
 from blixard.state.backup.coverage import backup_coverage
 from blixard.state.cluster import ClusterState
 from blixard.state.images.former_images import kept_images
@@ -40,9 +42,12 @@ def postpone_while_active(plan: Sequence[TenantResource]) -> Sequence[TenantReso
 
 def vm_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why a plan cannot delete the VM, or ''."""
-    is_busy = vm.live_copy or vm.deleting or vm.drill
-    busy = "a live copy or a deletion is in progress" if is_busy else ""
-    return unreachable_reason(state, vm.node) or busy
+    if reason := unreachable_reason(state, vm.node):
+        return reason
+    if vm_activities.has_effect(vm, Effect.REMOVES_VM):
+        return "a deletion is in progress"
+    activity = vm_activities.obstacle(state, vm, Action.DELETE)
+    return f"the VM is busy ({activity})" if activity else ""
 
 
 def resources_in_use(state: ClusterState, tenant: str) -> dict[Key, str]:

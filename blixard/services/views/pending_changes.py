@@ -8,6 +8,8 @@ from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeState
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.disk_moves import move_blocker
 from blixard.state.liveness import unreachable_reason
@@ -36,7 +38,8 @@ def live_changes(record: VmRecord, state: ClusterState) -> Iterator[PendingChang
     if state.level < LIVE_CHANGES_LEVEL:
         return
     if change := record.live_change:
-        if change.state is ChangeState.APPLYING and (work := _earlier_work(record, state)):
+        work = vm_activities.wait_reason(state, record, Action.APPLY_CHANGE)
+        if change.state is ChangeState.APPLYING and work:
             yield _describe(record, state, change.fields, ChangeState.WAITING, work)
         else:
             yield _describe(record, state, change.fields, change.state, change.reason)
@@ -63,15 +66,6 @@ def disk_moves(record: VmRecord, state: ClusterState) -> Iterator[PendingChange]
                 fields=() if disk.ref.volume else ("pool",),
                 message=f"{move} (waiting: {reason})" if reason else move,
             )
-
-
-def _earlier_work(record: VmRecord, state: ClusterState) -> str:
-    """Describe the long operation that keeps the node from applying a change, or return ''."""
-    if record.moving:
-        return "the VM's migration must end first"
-    if disk := disks.moving_disk(state, record):
-        return f"the move of {disk.description} must end first"
-    return ""
 
 
 def _describe(

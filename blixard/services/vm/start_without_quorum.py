@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 
-from msgspec import UNSET
-
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
@@ -15,8 +13,10 @@ from blixard.services.audit.service import record_start_without_quorum
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.views import records as views
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Action
 from blixard.state.devices import requirements as devices
-from blixard.state.pools.disks import has_shared_disk, moving_disk
+from blixard.state.pools.disks import has_shared_disk
 
 QUORUM_TIMEOUT_SECONDS = 5.0
 """How long to probe for a quorum. StartVmAlone is allowed only if no quorum responds."""
@@ -56,17 +56,13 @@ async def start_vm_alone(ctx: CallContext, request: r.StartVmAloneRequest) -> r.
 def _start_blocker(node_ctx: NodeContext, vm: VmRecord) -> str:
     if vm.node != node_ctx.node:
         return f"VM {vm.name} is on {vm.node}: only that node can start it without quorum"
-    if vm.deleting:
-        return f"VM {vm.name} is being deleted"
+    if reason := vm_activities.blocker(node_ctx.state, vm, Action.START_WITHOUT_QUORUM):
+        return reason
     if has_shared_disk(node_ctx.state, vm):
         return (
             f"VM {vm.name} has a disk on a shared pool, which another node may be writing: restore "
             "the quorum, or if the other nodes are lost for good, run 'blixardd --recover'"
         )
-    if moving_disk(node_ctx.state, vm) is not None:
-        return f"a disk of VM {vm.name} is moving to another pool: restore the quorum"
-    if vm.moving is not UNSET:
-        return f"VM {vm.name} is migrating, and only the other node may have its complete data"
     return devices.start_blocker(vm)
 
 

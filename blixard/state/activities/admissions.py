@@ -39,6 +39,15 @@ class Admission(Generic[T]):
 
 _A, _N = Activity, NodeActivity
 _SNAPSHOT_WORK = (_A.REVERT, _A.SNAPSHOT)
+_PLACING_DISKS = (
+    _A.DISK_MOVE,
+    _A.MIGRATION,
+    _A.FAILOVER,
+    _A.RETURN,
+    _A.RESTORE,
+    _A.REBUILD,
+    _A.CLONING,
+)
 _BACKGROUND = (_A.STREAMING, _A.VERIFICATION, _A.BACKUP)
 
 VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
@@ -315,6 +324,56 @@ VM_ADMISSIONS: Mapping[Action, Admission[Activity]] = {
     Action.CHECK_DISKS: Admission(
         waits=(_A.LIVE_COPY, *EXCLUSIVE),
         admitted=(_A.DELETION, _A.DRILL, _A.CLONING, *CLONE_SOURCES, *_SNAPSHOT_WORK, *_BACKGROUND),
+    ),
+    Action.FIND_LOSSES: Admission(
+        waits=(_A.DELETION, *_PLACING_DISKS),
+        admitted=(
+            _A.DRILL,
+            _A.LIVE_COPY,
+            _A.HANDOVER,
+            *CLONE_SOURCES,
+            *_SNAPSHOT_WORK,
+            *_BACKGROUND,
+        ),
+    ),
+    Action.APPLY_CHANGE: Admission(
+        waits=(_A.MIGRATION, _A.DISK_MOVE),
+        admitted=(
+            _A.DELETION,
+            _A.DRILL,
+            _A.LIVE_COPY,
+            _A.HANDOVER,
+            _A.FAILOVER,
+            _A.RETURN,
+            _A.RESTORE,
+            _A.REBUILD,
+            _A.CLONING,
+            *CLONE_SOURCES,
+            *_SNAPSHOT_WORK,
+            *_BACKGROUND,
+        ),
+    ),
+    Action.AUTOSTART: Admission(
+        refused=(_A.DELETION, _A.CLONING),
+        admitted=(
+            _A.DRILL,
+            _A.LIVE_COPY,
+            *EXCLUSIVE,
+            *CLONE_SOURCES,
+            *_SNAPSHOT_WORK,
+            *_BACKGROUND,
+        ),
+    ),
+    Action.START_WITHOUT_QUORUM: Admission(
+        refused=(_A.DELETION, *_PLACING_DISKS),
+        admitted=(
+            _A.DRILL,
+            _A.LIVE_COPY,
+            _A.HANDOVER,
+            *CLONE_SOURCES,
+            *_SNAPSHOT_WORK,
+            *_BACKGROUND,
+        ),
     ),
 }
 

@@ -79,6 +79,10 @@ class Action(StrEnum):
     DRAIN = "drain or rebalance"
     RESUME = "restart or resume after a fault"
     CHECK_DISKS = "check the disks for damage"
+    FIND_LOSSES = "look for lost disks and firmware state"
+    APPLY_CHANGE = "apply a change to the running guest"
+    AUTOSTART = "start after a host boot"
+    START_WITHOUT_QUORUM = "start without quorum"
 
 
 class NodeActivity(StrEnum):
@@ -116,6 +120,16 @@ class Disks(StrEnum):
     UNVERIFIED = "not verified yet"
     PENDING = "not in place yet"
     PARTIAL = "partly copied"
+
+
+class Effect(StrEnum):
+    """What an activity does to its VM. The VM's record alone must reveal such an activity."""
+
+    REMOVES_VM = "removes the VM"
+    DISCARDS_DISKS = "discards the current disks"
+    CREATES_VOLUMES = "creates volumes"
+    RELOCATES = "brings the VM to a node"
+    FAILS_OVER = "is part of a failover"
 
 
 class Fate(StrEnum):

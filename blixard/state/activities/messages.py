@@ -18,6 +18,14 @@ from blixard.state.pools.disks import moving_disk
 
 def explain(state: ClusterState, vm: VmRecord, activity: Activity, action: Action) -> str:
     """Return the message for an activity that is in progress."""
+    if action is Action.APPLY_CHANGE:
+        return _earlier_work(state, vm, activity)
+    if action is Action.START_WITHOUT_QUORUM and activity is not Activity.DELETION:
+        return _without_quorum(vm, activity)
+    return _explain_activity(state, vm, activity, action)
+
+
+def _explain_activity(state: ClusterState, vm: VmRecord, activity: Activity, action: Action) -> str:
     if activity in EXCLUSIVE and activity is not Activity.REBUILD:
         return _exclusive(state, vm, action)
     if activity is Activity.LIVE_COPY:
@@ -38,6 +46,21 @@ def explain_disks(vm: VmRecord, activity: Activity) -> str:
     if activity in {Activity.FAILOVER, Activity.RETURN}:
         return f"its failover to node {vm.node} is not complete"
     return f"its {activity} on node {vm.node} is not complete"
+
+
+def _earlier_work(state: ClusterState, vm: VmRecord, activity: Activity) -> str:
+    if activity is Activity.DISK_MOVE and (disk := moving_disk(state, vm)):
+        return f"the move of {disk.description} must end first"
+    return f"the VM's {activity} must end first"
+
+
+def _without_quorum(vm: VmRecord, activity: Activity) -> str:
+    """Advise neither a wait nor a cancellation, because both need the quorum."""
+    if activity is Activity.MIGRATION:
+        return f"VM {vm.name} is migrating, and only the other node may have its complete data"
+    if activity is Activity.DISK_MOVE:
+        return f"a disk of VM {vm.name} is moving to another pool: restore the quorum"
+    return f"VM {vm.name} cannot start, because {explain_disks(vm, activity)}: restore the quorum"
 
 
 def _exclusive(state: ClusterState, vm: VmRecord, action: Action) -> str:

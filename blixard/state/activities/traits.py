@@ -12,7 +12,7 @@ from blixard.model.operation import OperationKind
 from blixard.model.replicated.records import VmRecord
 from blixard.model.verification import VerificationState
 from blixard.model.vm import SnapshotState, VmState
-from blixard.state.activities.kinds import Activity, Disks, Fate, NodeActivity, Resource
+from blixard.state.activities.kinds import Activity, Disks, Effect, Fate, NodeActivity, Resource
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.on_demand import awaited_roots
 from blixard.state.pools.disks import moving_disk
@@ -29,6 +29,7 @@ class Traits(NamedTuple):
     is_active: Callable[[ClusterState, VmRecord], bool]
     reserves: Mapping[Resource, Callable[[VmRecord], Iterable[str]]]
     disks: Disks
+    effects: tuple[Effect, ...]
     at_shutdown: Fate
     at_removal: Fate
     field: str = ""
@@ -54,6 +55,11 @@ def is_rebuilding(state: ClusterState, vm: VmRecord) -> bool:
     if vm.root_epoch is UNSET or vm.recovering:
         return False
     return (vm.uuid, vm.node) in awaited_roots(state.old_disks)
+
+
+def awaits_rebuilt_root(vm: VmRecord) -> bool:
+    """Return whether the VM's node has yet to report the new root disk of a rebuild."""
+    return vm.root_disk_created is False and vm.root_epoch is not UNSET
 
 
 def _is_verifying(state: ClusterState, vm: VmRecord) -> bool:
@@ -91,6 +97,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.deleting,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(Effect.REMOVES_VM, Effect.DISCARDS_DISKS),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -98,6 +105,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.drill is not UNSET,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(Effect.REMOVES_VM,),
         at_shutdown=Fate.CANCELLED,
         at_removal=Fate.FAILS,
     ),
@@ -110,6 +118,7 @@ TRAITS: Mapping[Activity, Traits] = {
             Resource.VOLUME_FILE: lambda vm: vm.live_copy.volumes if vm.live_copy else (),
         },
         disks=Disks.PARTIAL,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
         field="live_copy",
@@ -118,6 +127,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.current_handover is not None,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(Effect.FAILS_OVER,),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -125,6 +135,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.recovering and not vm.returning_to,
         reserves={Resource.VOLUME_FILE: _recovered_volumes},
         disks=Disks.PENDING,
+        effects=(Effect.FAILS_OVER, Effect.RELOCATES),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -135,6 +146,7 @@ TRAITS: Mapping[Activity, Traits] = {
             Resource.VOLUME_FILE: _recovered_volumes,
         },
         disks=Disks.PENDING,
+        effects=(Effect.FAILS_OVER, Effect.RELOCATES),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -142,6 +154,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.restoring is not UNSET,
         reserves={Resource.STAGING: lambda vm: [vm.restoring.id] if vm.restoring else ()},
         disks=Disks.PENDING,
+        effects=(Effect.DISCARDS_DISKS, Effect.CREATES_VOLUMES),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
         field="restoring",
@@ -150,6 +163,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=is_rebuilding,
         reserves={},
         disks=Disks.PENDING,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -157,6 +171,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: moving_disk(state, vm) is not None,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -164,6 +179,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.moving is not UNSET,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(Effect.RELOCATES,),
         at_shutdown=Fate.FAILS,
         at_removal=Fate.FAILS,
     ),
@@ -171,6 +187,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.clone_of is not UNSET,
         reserves={Resource.VOLUME_FILE: lambda vm: vm.cloning.volumes if vm.cloning else ()},
         disks=Disks.PENDING,
+        effects=(Effect.CREATES_VOLUMES,),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -178,6 +195,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: any(not clone.cloning for clone in pending_clones(state, vm)),
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -185,6 +203,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: any(clone.cloning for clone in pending_clones(state, vm)),
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -192,6 +211,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.reverting_to is not None,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -199,6 +219,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: bool(changing_snapshots(vm)),
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -206,6 +227,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=lambda state, vm: vm.report.streaming is True,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -213,6 +235,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=_is_verifying,
         reserves={},
         disks=Disks.UNVERIFIED,
+        effects=(),
         at_shutdown=Fate.RESUMES,
         at_removal=Fate.ENDS,
     ),
@@ -220,6 +243,7 @@ TRAITS: Mapping[Activity, Traits] = {
         is_active=_is_backing_up,
         reserves={},
         disks=Disks.WHOLE,
+        effects=(),
         at_shutdown=Fate.FAILS,
         at_removal=Fate.FAILS,
     ),

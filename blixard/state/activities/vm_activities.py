@@ -14,15 +14,30 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated.records import VmRecord
 from blixard.state.activities.admissions import VM_ADMISSIONS
-from blixard.state.activities.kinds import EXCLUSIVE, Action, Activity, Disks, Fate, Resource
+from blixard.state.activities.kinds import (
+    EXCLUSIVE,
+    Action,
+    Activity,
+    Disks,
+    Effect,
+    Fate,
+    Resource,
+)
 from blixard.state.activities.messages import explain, explain_disks
-from blixard.state.activities.traits import TRAITS
+from blixard.state.activities.traits import TRAITS, awaits_rebuilt_root
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 _ALL = frozenset(Activity)
 _REFUSING = {action: row.refusing(Activity) for action, row in VM_ADMISSIONS.items()}
+_NOT_ADMITTING = {action: _REFUSING[action] + row.waits for action, row in VM_ADMISSIONS.items()}
 _NOT_WHOLE = [activity for activity in Activity if TRAITS[activity].disks is not Disks.WHOLE]
+_PENDING = [activity for activity in Activity if TRAITS[activity].disks is Disks.PENDING]
+_CAUSES = {
+    effect: [traits.is_active for traits in TRAITS.values() if effect in traits.effects]
+    for effect in Effect
+}
+_NO_OTHER_RECORDS = ClusterState()
 _RESERVATIONS = {
     resource: [
         traits.reserves[resource] for traits in TRAITS.values() if resource in traits.reserves
@@ -58,9 +73,27 @@ def wait_reason(
     ignoring: Container[Activity] = (),
 ) -> str:
     """Return why the action's work cannot be done now, or '' if every activity admits the work."""
-    candidates = _REFUSING[action] + VM_ADMISSIONS[action].waits
-    activity = _first_active(state, vm, candidates, only, ignoring)
+    activity = _first_active(state, vm, _NOT_ADMITTING[action], only, ignoring)
     return explain(state, vm, activity, action) if activity else ""
+
+
+def obstacle(state: ClusterState, vm: VmRecord, action: Action) -> Activity | None:
+    """Return the activity that `wait_reason` would explain. The record may be outdated."""
+    return _first_active(state, vm, _NOT_ADMITTING[action], _ALL, ())
+
+
+def has_effect(vm: VmRecord, *effects: Effect) -> bool:
+    """Return whether an activity with any of the effects is in progress."""
+    return any(
+        is_active(_NO_OTHER_RECORDS, vm) for effect in effects for is_active in _CAUSES[effect]
+    )
+
+
+def awaits_disks(vm: VmRecord, *, ignoring: Container[Activity] = ()) -> bool:
+    """Return whether the disks are not in place yet. The record may come from a description."""
+    if Activity.REBUILD not in ignoring and awaits_rebuilt_root(vm):
+        return True  # Only the record of an old disk reveals the activity itself.
+    return _first_active(_NO_OTHER_RECORDS, vm, _PENDING, _ALL, ignoring) is not None
 
 
 def check(

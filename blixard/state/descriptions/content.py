@@ -18,8 +18,8 @@ from blixard.model.replicated.descriptions import (
 from blixard.model.replicated.members import MemberRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
+from blixard.state.activities.traits import awaits_rebuilt_root
 from blixard.state.cluster import ClusterState
-from blixard.state.vm.lost_disks import awaits_rebuilt_root
 
 T = TypeVar("T")
 

@@ -44,11 +44,6 @@ def has_had_root_disk(vm: VmRecord) -> bool:
     return vm.report.state is not VmState.CREATING or bool(has_history)
 
 
-def awaits_rebuilt_root(vm: VmRecord) -> bool:
-    """Return whether the VM's node has yet to report the new root disk of a rebuild."""
-    return vm.root_disk_created is False and vm.root_epoch is not UNSET
-
-
 def needs_base_image(state: ClusterState, vm: VmRecord) -> bool:
     """Return False if the root disk exists in a pool that has its own copy of the image's data."""
     # Below that level, a failed VM may yet have to create its disk.

@@ -77,23 +77,28 @@ def vm(
 )
 def test_vms_that_were_running_are_due_after_a_boot(record: VmRecord, due: bool) -> None:
     before = BootRecord(id="1")
-    assert current_boot_record(before, "2", [record]) == BootRecord(
+    assert current_boot_record(ClusterState(), before, "2", [record]) == BootRecord(
         id="2", due={"web1": 1} if due else {}
     )
-    assert current_boot_record(before, "1", [record]) is before, "only the daemon restarted"
+    assert current_boot_record(ClusterState(), before, "1", [record]) is before, (
+        "only the daemon restarted"
+    )
 
 
 def test_nothing_is_due_without_a_previous_boot_record() -> None:
-    assert current_boot_record(None, "2", [vm()]) == BootRecord(id="2")
+    assert current_boot_record(ClusterState(), None, "2", [vm()]) == BootRecord(id="2")
 
 
 def test_second_boot_keeps_the_vms_that_are_still_due() -> None:
     """By the second boot, these VMs are reported as stopped."""
     late = vm("late", VmState.STOPPED)
-    assert current_boot_record(BootRecord(id="2", due={"late": 1}), "3", [late]).due == {"late": 1}
-    assert current_boot_record(BootRecord(id="2", due={"late": 0}), "3", [late]).due == {}, (
-        "stopped by a caller since"
-    )
+    assert current_boot_record(
+        ClusterState(), BootRecord(id="2", due={"late": 1}), "3", [late]
+    ).due == {"late": 1}
+    assert (
+        current_boot_record(ClusterState(), BootRecord(id="2", due={"late": 0}), "3", [late]).due
+        == {}
+    ), "stopped by a caller since"
 
 
 def test_only_vms_that_still_need_a_start_remain_due() -> None:

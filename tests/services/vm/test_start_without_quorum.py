@@ -11,6 +11,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import VmState
+from blixard.model.vm_recovery import RebuildVm
 from blixard.security.principal import Principal
 from tests.support.clusters.in_process_node import InProcessNode
 
@@ -107,3 +108,15 @@ async def test_failed_start_leaves_no_run_permit(node: InProcessNode, voters: Vo
     node.fail = lambda operation, uuid: None
     await start_without_quorum(node)
     assert permit.exists()
+
+
+async def test_a_root_disk_that_a_rebuild_has_replaced_is_not_started(
+    node: InProcessNode, voters: Voters
+) -> None:
+    vm = node.vm("web1")
+    # The lock keeps the node from setting the former root disk aside.
+    async with node.pipeline.node_ctx.guest_ports().vm_locks.lock(vm.uuid):
+        await node.propose(RebuildVm(vm.uuid, vm.revision, vm.image, vm.image_sha256))
+        voters.has_quorum = False
+        with pytest.raises(BlixardError, match=r"its rebuild .* restore the quorum"):
+            await start_without_quorum(node)

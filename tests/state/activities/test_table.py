@@ -21,6 +21,8 @@ from blixard.state.activities.admissions import NODE_ADMISSIONS, VM_ADMISSIONS, 
 from blixard.state.activities.kinds import (
     Action,
     Activity,
+    Disks,
+    Effect,
     Fate,
     NodeAction,
     NodeActivity,
@@ -62,9 +64,9 @@ def test_the_product_asks_for_each_action_and_reservation() -> None:
         for path in (root / name).rglob("*.py")
     )
     source = "".join(path.read_text() for path in paths if path.parent.name != "activities")
-    used = set(re.findall(r"\b(?:Action|NodeAction|Resource)\.\w+", source))
+    used = set(re.findall(r"\b(?:Action|NodeAction|Resource|Effect)\.\w+", source))
     assert {
-        f"{type(term).__name__}.{term.name}" for term in (*Action, *NodeAction, *Resource)
+        f"{type(term).__name__}.{term.name}" for term in (*Action, *NodeAction, *Resource, *Effect)
     } <= used
 
 
@@ -91,6 +93,18 @@ def test_the_rules_refuse_exactly_the_declared_actions(activity: Activity) -> No
     for action, row in VM_ADMISSIONS.items():
         reason = vm_activities.wait_reason(cluster.state, cluster.vm(), action)
         assert bool(reason) is (activity not in row.admitted)
+        obstacle = vm_activities.obstacle(cluster.state, cluster.vm(), action)
+        assert obstacle is (activity if reason else None)
+
+
+@pytest.mark.parametrize("activity", Activity)
+def test_the_record_alone_reveals_effects_and_awaited_disks(activity: Activity) -> None:
+    vm, traits = Situation(activity).vm(), TRAITS[activity]
+    if activity is Activity.REBUILD:
+        vm = replace(vm, root_disk_created=False)
+    assert {each for each in Effect if vm_activities.has_effect(vm, each)} == set(traits.effects)
+    assert vm_activities.awaits_disks(vm) is (traits.disks is Disks.PENDING)
+    assert not vm_activities.awaits_disks(vm, ignoring=[activity])
 
 
 def remove_n1(cluster: Situation) -> None:
