@@ -45,6 +45,7 @@ def mark_pack_damaged(directory: StoreDirectory, pack: str) -> None:
     with suppress(OSError):
         files.ensure_directory(directory.work)
         damage_path(directory, pack).create(())
+        directory.work.sync()
 
 
 def damage_path(directory: StoreDirectory, pack: str) -> StorePath:
@@ -76,6 +77,7 @@ def set_backup_damage(directory: StoreDirectory, label: BackupLabel, reason: str
             if reason:
                 files.ensure_directory(directory.work)
                 path.create([reason.encode()])
+            directory.work.sync()
 
 
 def retired_packs(directory: StoreDirectory) -> dict[str, set[str]]:

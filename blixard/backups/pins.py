@@ -23,6 +23,7 @@ def pin(directory: StoreDirectory, label: BackupLabel, copy_id: str) -> bool:
     try:
         ensure_directory(directory.work)
         _path(directory, label, copy_id).create(())
+        directory.work.sync()
     except OSError:
         return False
     return True

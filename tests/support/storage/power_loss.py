@@ -8,7 +8,7 @@ and which are pending. For each step it can produce the trees that a power loss 
 - Any subset of the names created, changed or removed since the directory's last fsync may persist.
   Syncing a file does not make its name durable.
 
-Directories themselves count as durable once created.
+Directories themselves count as durable once created, except on a `TreeDisk`.
 """
 
 from __future__ import annotations
@@ -133,11 +133,7 @@ class Disk:
     @contextmanager
     def watch(self) -> Iterator[None]:
         """Record until the block ends."""
-        watched = {
-            "open": self._open, "close": self._close, "write": self._write,
-            "ftruncate": self._ftruncate, "fdatasync": self._fdatasync, "fsync": self._fsync,
-            "replace": self._replace, "unlink": self._unlink,
-        }  # fmt: skip
+        watched = self._handlers()
         real = {name: getattr(os, name) for name in watched}
 
         def intercept(name: str) -> Callable[..., Any]:
@@ -160,6 +156,13 @@ class Disk:
     def final(self) -> CrashPoint:
         """Return the current disk state, with everything acknowledged so far."""
         return self._crash_point("end")
+
+    def _handlers(self) -> dict[str, Callable[..., None]]:
+        return {
+            "open": self._open, "close": self._close, "write": self._write,
+            "ftruncate": self._ftruncate, "fdatasync": self._fdatasync, "fsync": self._fsync,
+            "replace": self._replace, "unlink": self._unlink,
+        }  # fmt: skip
 
     def _crash_point(self, step: str) -> CrashPoint:
         return CrashPoint(
@@ -250,6 +253,72 @@ class Disk:
         if (name := self._relative_path(path)) is not None:
             self._pending_names.append(DirectoryChange(name, None))
             self._record_step(f"unlink {name}")
+
+
+class TreeDisk(Disk):
+    """A disk for code that creates directories, writes each file once, and moves files around.
+
+    A new directory is lost with its content unless its parent is synced. The model has a directory
+    as an empty file whose name ends with `DIRECTORY`. A file's content is read when the file is
+    synced or renamed, because buffered writes do not pass through ``os``. The removal of a tree is
+    never durable.
+    """
+
+    DIRECTORY = " (directory)"
+
+    def images(self, point: CrashPoint, rng: random.Random) -> Iterator[dict[str, bytes]]:
+        """Yield a random tree, and those with synced bytes and none, one or all unsynced names."""
+        yield self._reachable(point.image(rng))
+        for changes in ((), *zip(point.pending_names), point.pending_names):
+            names = dict(point.names)
+            for change in changes:
+                _rename(names, change)
+            yield self._reachable({path: point.files[names[path]].durable for path in names})
+
+    def _reachable(self, image: dict[str, bytes]) -> dict[str, bytes]:
+        def has_parents(path: str) -> bool:
+            parent = path.rpartition("/")[0]
+            return not parent or (parent + self.DIRECTORY in image and has_parents(parent))
+
+        files = (path for path in image if not path.endswith(self.DIRECTORY))
+        return {path: image[path] for path in files if has_parents(path)}
+
+    def _handlers(self) -> dict[str, Callable[..., None]]:
+        return super()._handlers() | {"mkdir": self._mkdir, "rename": self._replace}
+
+    def _relative_path(self, path: Any) -> str | None:
+        return super()._relative_path(os.fsdecode(path))
+
+    def _mkdir(self, _: None, path: Any, *__: Any) -> None:
+        if (name := self._relative_path(path)) is not None:
+            self._files.setdefault(0, File())
+            self._pending_names.append(DirectoryChange(name + self.DIRECTORY, 0))
+
+    def _open(self, fd: int, path: Any, flags: int, *_: Any) -> None:
+        self._fds.pop(fd, None)  # A file object closes its descriptor without `os.close`.
+        if flags & (os.O_CREAT | os.O_DIRECTORY):
+            super()._open(fd, path, flags)
+
+    def _write(self, written: int, fd: int, data: Any) -> None:
+        pass
+
+    def _read_content(self, inode: int | None, path: Path) -> None:
+        if inode and (content := path.read_bytes()) != self._files[inode].current_content():
+            self._change(inode, Write(0, content))
+            self._record_step(f"write {path.name}")
+
+    def _sync(self, call: str, fd: int) -> None:
+        if fd in self._fds and self._relative_path(os.readlink(f"/proc/self/fd/{fd}")):
+            name, inode = self._fds[fd]
+            self._read_content(inode, self.root / name)
+            super()._sync(call, fd)
+
+    def _replace(self, _: None, old: Any, new: Any) -> None:
+        if (source := self._relative_path(old)) is not None:
+            self._read_content(self._current_names()[source], Path(new))
+            super()._replace(None, old, new)
+            # Only the target's directory may get synced, which must not bring the source back.
+            self._pending_names = [each for each in self._pending_names if each.path != source]
 
 
 def _rename(names: dict[str, int], change: DirectoryChange) -> None:
