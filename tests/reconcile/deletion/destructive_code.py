@@ -33,20 +33,20 @@ MECHANISMS = {
         hypervisor/libvirt/migration/incoming:_receive,_accept_domain,_restore_snapshots_and_memory
     """,
     "use_replica": """
-        hypervisor/host/shared_files:link_or_copy
+        hypervisor/host/shared_files:link_or_copy,_copy
     """,
     "copy_disk": """
-        hypervisor/disks/copy:copy_root_disk
+        hypervisor/disks/copy:copy_root_disk,finish
     """,
     "clone_disks": """
-        hypervisor/disks/clone:create_atomically
+        hypervisor/disks/clone:create_atomically hypervisor/libvirt/checkpoints/clones:_commit_copy
         hypervisor/libvirt/checkpoints/rbd_clones:_clone,_remove
     """,
     "snapshot_delete": """
         hypervisor/fake/snapshot_files:remove hypervisor/libvirt/snapshots/calls:_delete
     """,
     "snapshot_revert": """
-        hypervisor/libvirt/snapshots/calls:_revert
+        hypervisor/libvirt/snapshots/calls:_revert hypervisor/host/nvram_tpm:restore_variables
     """,
     "retire": """
         hypervisor/storage/rbd_retired:_remove_if_unused
@@ -77,7 +77,7 @@ MECHANISMS = {
 
 EXEMPT = {
     "is the trash": """
-        reconcile/deletion/trash:add,purge,_move,_rename,_remove_path
+        reconcile/deletion/trash:add,purge,_move,_rename,_remove_path,_remove_domain
     """,
     "asks the gate in another function, or while holding the lock": """
         reconcile/images/replicas:_try_claim services/images/orphan_sweep:_remove
@@ -95,6 +95,22 @@ EXEMPT = {
         services/backup/restore_image:restore_image
         services/importing/extra_disks:_remove_files services/importing/spool:_write
         services/staging/restore_staging:commit,keep_only_volumes,_discard
+    """,
+    "completes the new output of its own operation": """
+        hypervisor/disks/pending:publish hypervisor/disks/qemu_img:create_qcow2_atomically
+        hypervisor/disks/snapshot_copy:_keep_only_snapshots hypervisor/disks/staging:finish
+        hypervisor/host/nvram_tpm:write replication/replica:_prepare
+    """,
+    "only provides a way to write, for which its caller is responsible": """
+        hypervisor/disks/qemu_img:lend_to_sandbox hypervisor/host/files:write_private
+        hypervisor/libvirt/domain/tpm_state:install
+    """,
+    "changes a file without losing any of the guest's data": """
+        hypervisor/disks/snapshot_ids:release_id
+        hypervisor/libvirt/domain/secure_boot:prepare_variables
+    """,
+    "replaces only lost firmware state": """
+        reconcile/vm/firmware_files:replace
     """,
     "replaces the part of an interrupted snapshot, whose name the domain does not list": """
         hypervisor/disks/changes:create_snapshot hypervisor/storage/rbd:create_snapshot
@@ -120,6 +136,9 @@ EXEMPT = {
     """,
     "stores the current firmware state": """
         hypervisor/host/nvram_tpm:write_or_remove hypervisor/storage/directory:save_state
+        hypervisor/host/nvram_tpm:store_for_snapshot hypervisor/libvirt/domain/nvram:write_variables
+        reconcile/replication/old_disk_loop:_save_tpm_state reconcile/vm/takeover:_import_snapshots
+        reconcile/vm/live_copy_files:keep_replaced_files
     """,
     "removes a checkpoint or its scratch files": """
         hypervisor/disks/changes:delete_rollback_point
@@ -139,6 +158,16 @@ EXEMPT = {
         hypervisor/libvirt/migration/outgoing:_send_files reconcile/migration/incoming_notes:remove
         reconcile/deletion/entries:mark_purging,forget replication/unverified:remove
         services/importing/adopt:_copy_disks services/staging/restore_journal:remove_journal
+    """,
+    "writes only the node's own records or generated files": """
+        hypervisor/disks/staging:_add_image hypervisor/host/domain_dir:_write_if_changed
+        hypervisor/host/lock_process:_hold,_is_locked hypervisor/host/permit_files:_write
+        hypervisor/libvirt/host/accelerator:can_run_guest
+        hypervisor/libvirt/migration/overlays:allow_writes reconcile/deletion/entries:save
+        reconcile/host/autostart_loop:_save_record reconcile/host/start_without_quorum:_save_records
+        reconcile/live_copy/job:write_disk,save_checkpoint reconcile/migration/incoming_notes:write
+        replication/checksums:__init__ replication/health:write replication/index:write
+        services/cluster/resync:_replace_state services/staging/restore_journal:write_journal
     """,
 }
 """The functions that need no gate, by reason."""
