@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import shutil
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -68,6 +69,26 @@ async def test_restored_disk_of_a_record_cannot_be_purged(cluster: OperatedClust
     with pytest.raises(BlixardError, match="may be needed by a VM"):
         await cluster.client.purge_trash(entry.id)
     assert cluster.read("db") == data
+
+
+async def test_base_image_stays_until_its_trashed_disk_is_purged(cluster: OperatedCluster) -> None:
+    """The disk is in a pool, where the node's search for the users of an image does not look."""
+    await cluster.add_shared_pool()
+    host, uuid, sha256 = cluster["node1"], str(uuid4()), cluster.state.images["tiny:1"].sha256
+    pool = host.context.disk_paths.disk_layout("shared")
+    files, image = pool.vm(uuid), host.context.images.path(sha256)
+    files.directory.mkdir(parents=True)
+    files.disk.write_text("overlay")
+    files.base_note.write_text(sha256)
+    data = guest_data.vm_files(host.context.disk_paths, uuid, [pool])
+    await host.context.gate.admit(data, Cause.FORGOTTEN)
+    await host.restart()
+    await cluster.run("image delete tiny:1")
+    assert image.exists()
+
+    await cluster.run(f"trash purge {(await only_entry(cluster)).id}")
+    await host.restart()
+    await cluster.until(lambda: not image.exists())
 
 
 async def test_entry_expires_but_not_during_a_pause(cluster: OperatedCluster) -> None:

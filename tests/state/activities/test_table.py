@@ -107,6 +107,15 @@ def test_the_record_alone_reveals_effects_and_awaited_disks(activity: Activity) 
     assert not vm_activities.awaits_disks(vm, ignoring=[activity])
 
 
+@pytest.mark.parametrize("action", [Action.TAKE_SNAPSHOT, Action.DELETE_SNAPSHOT])
+def test_each_change_of_a_snapshot_holds_up_a_clone_and_a_disk_move(action: Action) -> None:
+    cluster = Situation()
+    cluster.commit(cluster.commands()[action])
+    clone = cluster.command(cluster.commands()[Action.CLONE], "n1")
+    assert "wait until that is done" in apply(cluster.state, clone).outcome.message
+    assert vm_activities.wait_reason(cluster.state, cluster.vm(), Action.MOVE_DISK)
+
+
 def remove_n1(cluster: Situation) -> None:
     members = cluster.state.members
     learner = replace(members["n1"], role=MemberRole.LEARNER)
