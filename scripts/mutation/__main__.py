@@ -1,4 +1,4 @@
-"""Run the mutation tests of the code that decides on deleting data, fencing and tenants.
+"""Run the mutation tests of the decisions that scripts/mutation/subjects.toml lists.
 
 Prints the surviving mutants and the score of each subject. A later run reuses the results of
 unchanged functions and test files.
