@@ -36,6 +36,20 @@ def test_quorum_must_remain() -> None:
     assert not refusal(world, "n2", nodes=("n1",), allow_quorum_loss=True)
 
 
+@pytest.mark.parametrize(("size", "spare"), [(4, 1), (5, 2)])
+def test_quorum_is_a_majority_of_a_larger_cluster(size: int, spare: int) -> None:
+    world = World(size)
+    voters = frozenset(world.names)
+
+    def take_down(count: int) -> None:
+        request = AcquireMaintenanceLockRequest(owner="bob", nodes=tuple(sorted(voters)[:count]))
+        plan_acquisition(world.state, request, voters=voters, ready=voters, age_ms=0)
+
+    take_down(spare)
+    with pytest.raises(BlixardError, match="a quorum needs 3"):
+        take_down(spare + 1)
+
+
 def test_voter_that_is_shutting_down_does_not_count() -> None:
     world = World()
     world.commit(ReleaseLease(host_shuts_down=True), "n1")
