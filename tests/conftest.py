@@ -37,7 +37,9 @@ EXPENSIVE_FILES = frozenset(
     if not line.startswith("#")
 )
 
-pytest_plugins = ("tests.support.runner.cpu_time", "tests.support.runner.skips")
+pytest_plugins = tuple(
+    f"tests.support.runner.{name}" for name in ("cpu_time", "legs", "retries", "skips")
+)
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -107,29 +109,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="in tests/hypervisor, libvirt reads the CPU flags of each new QEMU with one query",
     )
-    for option, text in (("--inside", "only the tests"), ("--outside", "none of the tests")):
-        parser.addoption(
-            option, action="append", metavar="PATH", default=[], help=f"{text} below PATH"
-        )
-
-
-def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Skip importing deselected paths, unless they are named on the command line."""
-    inside = _places(config, "--inside")
-    on_the_way = any(place.is_relative_to(collection_path) for place in inside)
-    return None if on_the_way or _placed(collection_path, config) else True
-
-
-def _placed(path: Path, config: pytest.Config) -> bool:
-    """Return whether --inside and --outside select the path."""
-    inside, outside = _places(config, "--inside"), _places(config, "--outside")
-    return (not inside or any(map(path.is_relative_to, inside))) and not any(
-        map(path.is_relative_to, outside)
-    )
-
-
-def _places(config: pytest.Config, option: str) -> list[Path]:
-    return [config.rootpath / place for place in config.getoption(option)]
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -143,7 +122,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     chosen, others = [], []
     for item in items:
         is_wanted = config.getoption("--benchmarks") or not item.get_closest_marker("benchmark")
-        (chosen if is_wanted and _placed(item.path, config) else others).append(item)
+        (chosen if is_wanted else others).append(item)
     if others:
         config.hook.pytest_deselected(items=others)
         items[:] = chosen

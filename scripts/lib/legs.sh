@@ -1,10 +1,6 @@
 # shellcheck shell=bash
 # The legs of a test run, each of which is one line of the closing table, and the retry of failed tests.
 
-readonly RETRIES_MAX=8 # a busy machine does not explain more failures than this
-# A failure of these tests may be a rare safety violation, which a retry would hide.
-readonly NEVER_RETRIED='^tests/(consensus|system/(sim|linearizable|conformance))/'
-
 LEG_STATUS=0
 PYTEST_OPTIONS=() # for every suite and retry
 PYTEST_WRAPPER=() # the command through which a suite starts pytest
@@ -35,31 +31,25 @@ read_child_ticks() {
     CHILD_TICKS=$((fields[13] + fields[14]))
 }
 
-# suite VENV NAME ARGUMENT...: runs pytest, and records the failed tests under NAME. A suite may be
-# empty if the caller selected tests.
+# suite VENV NAME ARGUMENT...: runs pytest. If a retry may excuse the failures, pytest lists the failed
+# tests in .cache/log/NAME.retry. A suite may be empty if the caller selected tests.
 suite() {
-    local venv=$1 cache=$PWD/.cache/pytest/$2 status=0
+    local venv=$1 list=.cache/log/$2.retry status=0
     shift 2
-    rm -rf "$cache"
-    "${PYTEST_WRAPPER[@]}" "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" -o "cache_dir=$cache" "$@" || status=$?
+    mkdir -p .cache/log
+    rm -f "$list"
+    "${PYTEST_WRAPPER[@]}" "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" "--retry-list=$list" "$@" || status=$?
     if [ "$status" -eq 5 ] && [ -n "$SELECTED" ]; then status=0; fi
-    echo "$status" >"$cache.status"
     return "$status"
 }
 
-# retry_failed VENV NAME LEG: runs a few failed tests again, without other load. If they all pass,
-# LEG is flaky instead of failed, and the closing table names the tests.
+# retry_failed VENV NAME LEG: runs the known flaky tests that have timed out again, without other load.
+# If they all pass, LEG is flaky instead of failed, and the closing table names the tests.
 retry_failed() {
-    local venv=$1 cache=$PWD/.cache/pytest/$2 name=$3 failed tests test index
-    # Status 1 means that tests failed, and that nothing else went wrong.
-    if [ "$(cat "$cache.status" 2>/dev/null)" != 1 ]; then return; fi
-    mapfile -t tests < <("$venv/bin/python" -c 'import json, sys; print(*json.load(open(sys.argv[1])), sep="\n")' "$cache/v/cache/lastfailed")
-    failed=${#tests[@]}
-    if [ "$failed" -gt "$RETRIES_MAX" ]; then return; fi
-    for test in "${tests[@]}"; do
-        if [[ $test =~ $NEVER_RETRIED ]]; then return; fi
-    done
-    leg "retry of $failed of $name" "$venv/bin/pytest" "${PYTEST_OPTIONS[@]}" -o "cache_dir=$cache" -m 'long or not long' --last-failed --last-failed-no-failures none -v
+    local venv=$1 list=.cache/log/$2.retry name=$3 tests index
+    if [ ! -s "$list" ]; then return; fi
+    mapfile -t tests <"$list"
+    leg "retry of ${#tests[@]} of $name" "$venv/bin/pytest" "${PYTEST_OPTIONS[@]}" -m 'long or not long' -v "${tests[@]}"
     if [ "$LEG_STATUS" -ne 0 ]; then return; fi
     FLAKY+=("${tests[@]}")
     for index in "${!LEGS[@]}"; do
@@ -88,7 +78,7 @@ show_legs() {
         if [ "$result" = FAILED ]; then failed=$((failed + 1)); else passed=$((passed + 1)); fi
     done
     if [ "${#FLAKY[@]}" -gt 0 ]; then
-        printf '\n%s passed only when retried; find the cause:\n' "${#FLAKY[@]}"
+        printf '\n%s passed only when retried; see .ci/flaky-tests.toml:\n' "${#FLAKY[@]}"
         printf '  %s\n' "${FLAKY[@]}"
     fi
     printf '\n%s passed, %s failed\n' "$passed" "$failed"

@@ -1,4 +1,4 @@
-"""Runs the tests of the release gate that have not passed at this commit.
+"""Runs the tests of the release gate that have not passed on this product code.
 
 The exit status is 0 only if every test of the selected stages has passed. A skip is not a pass.
 """
@@ -6,6 +6,7 @@ The exit status is 0 only if every test of the selected stages has passed. A ski
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import sys
 import time
@@ -16,17 +17,19 @@ from pathlib import Path
 from threading import Event
 from typing import TypeVar
 
+import msgspec
 import pytest
 
-from tests.release_gate import results
+from tests.release_gate import ledger
+from tests.release_gate.ledger import WHOLE_STAGE, Attempt, Outcome
 from tests.release_gate.plan import Plan, load_plan
-from tests.support.runner.long_results import Outcome, save
-from tests.support.runner.processes import PYTEST, current_commit, interrupt_on_signals, run
+from tests.release_gate.processes import PYTEST, interrupt_on_signals, run
+from tests.release_gate.revision import all_tests_digest, current_revision
 
 DIRECTORY = Path(".cache/release-gate")
-_OPTIONS = ("-p", "tests.release_gate.results", "--verbose", "--capture=no")
-# pytest collects nothing if all tests of a stage have a stored pass.
-_PYTEST_SUCCESS = (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
+_PLAN = DIRECTORY / "stages.json"
+_OPTIONS = ("-p", "tests.release_gate.results", f"--stages={_PLAN}", "--verbose", "--capture=no")
+_NOTHING_WAS_DUE = pytest.ExitCode.NO_TESTS_COLLECTED
 _ROW = "{:<15}{:<12}{:>6}{:>9}{:>9}  {:<18}{}".format
 
 T = TypeVar("T")
@@ -37,17 +40,18 @@ class ReleaseGate:
 
     def __init__(self, plan: Plan, options: argparse.Namespace) -> None:
         self._plan, self._options = plan, options
-        self._names = [name for name in plan.stages if name in (options.stages or plan.stages)]
-        self._commit = current_commit()
-        self._required_commit = None if options.failed else self._commit
+        selected = (name for name in plan.stages if name in (options.stages or plan.stages))
+        self._names = sorted(selected, key=lambda name: plan.stages[name].minutes)
+        self._revision, self._tests = current_revision(), all_tests_digest()
+        self._deadline = time.monotonic() + options.minutes * 60
         self._stop = Event()
 
     def run(self) -> None:
         """Install what the due stages need, and then run those stages."""
         stages = self._plan.stages
-        due = [name for name in self._names if self._options.again or not self._has_passed(name)]
-        for name in due:
-            self._discard_outdated_passes(name)
+        due = [name for name in self._names if self._is_due(name)]
+        DIRECTORY.mkdir(parents=True, exist_ok=True)
+        _PLAN.write_bytes(msgspec.json.encode(self._plan))
         needed = {step for name in due for step in stages[name].needs}
         self._side_by_side(
             self._install, [step for step in self._plan.install if step in needed], 2
@@ -55,57 +59,58 @@ class ReleaseGate:
         lanes: dict[int, list[str]] = {}
         for name in due:
             lanes.setdefault(0 if self._options.serial else stages[name].lane, []).append(name)
-        alone = lanes.pop(0, [])
+        self._side_by_side(self._run_lane, [lanes.pop(0, [])], 1)
         self._side_by_side(self._run_lane, lanes.values(), len(lanes) or 1)
-        self._side_by_side(self._run_lane, [alone], 1)
 
     def report(self) -> bool:
-        """Print the stored results, and return whether the selected stages have passed."""
-        print(_ROW("stage", "result", "tests", "minutes", "planned", "last run", "commits"))
+        """Print the recorded results, and return whether the selected stages have passed."""
+        print(_ROW("stage", "result", "passes", "minutes", "planned", "last run", "commits"))
         for name in self._names:
             self._print_stage(name)
-        passed = sum(map(self._has_passed, self._names))
-        where = self._required_commit or "the listed commits"
-        print(f"\n{passed} of {len(self._plan.stages)} stages have passed at {where}")
+        passed, product = sum(map(self._has_passed, self._names)), self._revision.product
+        print(f"\n{passed} of {len(self._plan.stages)} stages have passed on product {product}")
         return passed == len(self._names)
 
     def _print_stage(self, name: str) -> None:
-        stored = results.load(_file(name))
-        ran = [result for result in stored.tests.values() if result]
-        if stored.has_passed(self._arguments(name)):
-            state = "passed" if self._has_passed(name) else "outdated"
+        attempts = self._attempts(name)
+        latest = {attempt.test: attempt for attempt in attempts}
+        if self._has_passed(name):
+            state = "passed"
+        elif any(attempt.outcome is Outcome.FAILED for attempt in latest.values()):
+            state = "FAILED"
         else:
-            state = "FAILED" if any(r.outcome is Outcome.FAILED for r in ran) else "incomplete"
-        last = max((result.started_at for result in ran), default=0)
-        date = time.strftime("%F %R", time.localtime(last)) if ran else "-"
-        count = f"{len(stored.passes())}/{len(stored.tests)}"
-        minutes = f"{sum(result.seconds for result in ran) / 60:.1f}"
-        commits = " ".join(sorted({result.commit for result in ran}))
+            state = "outdated" if ledger.load(name) and not attempts else "incomplete"
+        date = time.strftime("%F %R", time.localtime(attempts[-1].started_at)) if attempts else "-"
+        count = sum(each.outcome is Outcome.PASSED for each in latest.values() if each.test)
+        minutes = f"{sum(each.seconds for each in latest.values()) / 60:.1f}"
+        commits = " ".join(sorted({each.revision.commit for each in latest.values()}))
         print(_ROW(name, state, count, minutes, self._plan.stages[name].minutes, date, commits))
-        for test, result in stored.tests.items():
-            if result and result.outcome is not Outcome.PASSED:
-                print(f"  {result.outcome}: {test}")
-            elif result and result.is_retry:
-                print(f"  flaky: {test}")
+        for each in attempts:
+            if each.outcome is not Outcome.PASSED:
+                last = latest[each.test]
+                sequel = "" if last is each else f", then {last.outcome} at {last.revision.commit}"
+                print(f"  {each.outcome} at {each.revision.commit}{sequel}: {each.test or name}")
 
-    def _arguments(self, name: str) -> list[str]:
-        return [f"--seed={self._plan.seed}", *self._plan.stages[name].selectors]
+    def _attempts(self, name: str) -> list[Attempt]:
+        product = self._revision.product
+        return [attempt for attempt in ledger.load(name) if attempt.revision.product == product]
 
     def _has_passed(self, name: str) -> bool:
-        return results.load(_file(name)).has_passed(self._arguments(name), self._required_commit)
+        attempts, code = self._attempts(name), self._plan.stages[name].script or self._tests
+        # An attempt of a test after the stage's pass means that the stage is being repeated.
+        is_last = bool(attempts) and attempts[-1].test == WHOLE_STAGE
+        return is_last and ledger.has_passed(attempts, WHOLE_STAGE, code, self._revision.product)
 
-    def _discard_outdated_passes(self, name: str) -> None:
-        stored, arguments = results.load(_file(name)), self._arguments(name)
-        has_new_seed = stored.arguments[:1] != arguments[:1]
-        repeats_all = self._options.again or self._plan.stages[name].is_ordered or has_new_seed
-        kept = {} if repeats_all else stored.passes(self._required_commit)
-        tests = stored.tests | dict.fromkeys(stored.passes()) | kept
-        save(_file(name), results.StageResults(arguments, self._commit, tests=tests))
+    def _is_due(self, name: str) -> bool:
+        if self._options.repeat == "failed" and (script := self._plan.stages[name].script):
+            return not ledger.has_passed(ledger.load(name), WHOLE_STAGE, script, None)
+        return self._options.repeat == "all" or not self._has_passed(name)
 
     def _stamp(self, name: str) -> tuple[Path, str]:
         """Return the file that marks a step as done, and the content that the file must have."""
         step = self._plan.install[name]
-        return DIRECTORY / f"install-{name}.done", step.script + self._commit * step.per_commit
+        content = step.script + self._revision.product * step.per_product
+        return DIRECTORY / f"install-{name}.done", content
 
     def _is_installed(self, name: str) -> bool:
         file, content = self._stamp(name)
@@ -121,26 +126,35 @@ class ReleaseGate:
 
     def _run_lane(self, names: Iterable[str]) -> None:
         for name in names:
-            if not all(map(self._is_installed, self._plan.stages[name].needs)):
-                _announce(f"{name} cannot run, because its installation has failed")
-                continue
-            command = [*PYTEST, *_OPTIONS, f"--stage-results={_file(name).resolve()}"]
-            status = self._execute(name, [*command, *self._arguments(name)], _PYTEST_SUCCESS)
-            stored = results.load(_file(name))
-            stored.succeeded = status in _PYTEST_SUCCESS
-            save(_file(name), stored)
+            stage = self._plan.stages[name]
+            fits = time.monotonic() + stage.minutes * 60 < self._deadline
+            if not all(map(self._is_installed, stage.needs)):
+                _announce(f"{name} cannot run, because its installation is incomplete")
+            elif (stage.script or stage.is_ordered) and not fits:
+                _announce(f"{name} cannot be resumed, and does not fit into the remaining time")
+            elif stage.script:
+                self._run_script(name, stage.script)
+            else:
+                options = [f"--stage={name}", f"--repeat={self._options.repeat}"]
+                seed = f"--seed={self._plan.seed}"
+                self._execute(name, [*PYTEST, *_OPTIONS, *options, seed, *stage.selectors])
 
-    def _execute(
-        self, name: str, command: Sequence[str], success: Sequence[int] = (0,)
-    ) -> int | None:
-        if self._stop.is_set():
+    def _run_script(self, name: str, script: str) -> None:
+        started_at = round(time.time())
+        if (status := self._execute(name, ["bash", "-exc", script])) is not None:
+            outcome = Outcome.FAILED if status else Outcome.PASSED
+            times = started_at, round(time.time()) - started_at
+            ledger.append(Attempt(name, WHOLE_STAGE, outcome, self._revision, script, *times))
+
+    def _execute(self, name: str, command: Sequence[str]) -> int | None:
+        if self._stop.is_set() or time.monotonic() >= self._deadline:
             return None
         path, started = DIRECTORY / f"{name}.log", time.monotonic()
         _announce(f"{name} begins: {path}")
         with path.open("a") as log:
-            print(f"\n== {time.strftime('%F %T')}, commit {self._commit}", file=log, flush=True)
-            status = run(command, log=log, stop=self._stop)
-        ending = "has ended" if status in success else "has FAILED"
+            print(f"\n== {time.strftime('%F %T')}, {self._revision}", file=log, flush=True)
+            status = run(command, self._deadline, log=log, stop=self._stop)
+        ending = "has ended" if status in (0, _NOTHING_WAS_DUE) else "has FAILED"
         if status is None:
             ending = "was interrupted"
         _announce(f"{name} {ending} after {(time.monotonic() - started) / 60:.1f} minutes")
@@ -155,10 +169,6 @@ class ReleaseGate:
                 raise
 
 
-def _file(stage: str) -> Path:
-    return DIRECTORY / f"{stage}.json"
-
-
 def _announce(text: str) -> None:
     print(f"{time.strftime('%T')} {text}\n", end="", flush=True)
 
@@ -169,9 +179,14 @@ def main(arguments: Sequence[str], plan: Plan) -> int:
     parser.add_argument("stages", nargs="*", metavar="STAGE", help=", ".join(plan.stages))
     parser.add_argument("--status", action="store_true", help="only print the stored results")
     parser.add_argument("--serial", action="store_true", help="run one stage at a time")
+    parser.add_argument("--minutes", type=float, default=math.inf, help="stop after this time")
     scope = parser.add_mutually_exclusive_group()
-    scope.add_argument("--failed", action="store_true", help="keep the passes of other commits")
-    scope.add_argument("--again", action="store_true", help="also run the tests that have passed")
+    for option, repeat, text in (
+        ("--failed", "failed", "omit the tests that have passed on other product code"),
+        ("--again", "all", "also run the tests that have passed"),
+    ):
+        scope.add_argument(option, dest="repeat", action="store_const", const=repeat, help=text)
+    parser.set_defaults(repeat="outdated")
     options = parser.parse_intermixed_args(arguments)
     if unknown := set(options.stages) - plan.stages.keys():
         parser.error(f"there is no stage {min(unknown)}: see --help")

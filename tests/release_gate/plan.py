@@ -2,32 +2,36 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from pathlib import Path
 
 import msgspec
 
 STAGES = Path(__file__).with_name("stages.toml")
+BY_HAND = "by hand"
 
 
 class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A shell script that installs or builds something, once per checkout or once per commit."""
+    """A shell script that installs or builds something, once per checkout or once per product."""
 
     script: str
-    per_commit: bool = False
+    per_product: bool = False
 
 
 class Stage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One run of pytest.
+    """One run of pytest, or a shell script.
 
     :param tests: the names of the tests in each file. An empty list selects the whole file.
-    :param minutes: the planned duration, which is not enforced.
-    :param lane: lanes run side by side. A stage without a lane runs alone, at the end.
+        A directory selects the tests that CI omits, except those that a longer path selects.
+    :param minutes: the planned duration. The shorter stages of a lane run first.
+    :param lane: lanes run side by side. A stage without a lane runs alone, before the lanes.
     :param needs: the steps of the installation.
     :param is_ordered: the tests build on each other, and are repeated only together.
     """
 
-    tests: dict[str, list[str]]
     minutes: int
+    tests: dict[str, list[str]] = msgspec.field(default_factory=dict)
+    script: str = ""
     lane: int = 0
     needs: tuple[str, ...] = ()
     is_ordered: bool = False
@@ -36,18 +40,33 @@ class Stage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def selectors(self) -> list[str]:
         """The arguments for pytest."""
         return [
-            f"tests/{file}::{name}".removesuffix("::")
+            f"tests/{file}::{name}".removesuffix("::").removesuffix("/.")
             for file, names in self.tests.items()
             for name in names or [""]
         ]
 
 
-class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The seed, the installation and the stages."""
+class Plan(msgspec.Struct, frozen=True, dict=True, forbid_unknown_fields=True):
+    """The seed, the installation, the stages, and the reason for each test that no stage runs."""
 
     seed: int
     install: dict[str, Step]
     stages: dict[str, Stage]
+    by_hand: dict[str, str] = msgspec.field(default_factory=dict)
+
+    def home_of(self, test: str, *, in_ci: bool = False) -> str | None:
+        """Return the stage with the most specific selector for a test, BY_HAND, or None."""
+        file = test.partition("::")[0]
+        directories = () if in_ci else map(str, Path(file).parents)
+        for selector in (test, test.partition("[")[0], file, *directories):
+            if selector in self._homes:
+                return self._homes[selector]
+        return None
+
+    @cached_property
+    def _homes(self) -> dict[str, str]:
+        homes = {each: name for name, stage in self.stages.items() for each in stage.selectors}
+        return homes | {f"tests/{selector}": BY_HAND for selector in self.by_hand}
 
 
 def load_plan(path: Path = STAGES) -> Plan:

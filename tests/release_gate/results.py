@@ -1,4 +1,4 @@
-"""The stored results of the stages, and the pytest plugin that writes them after each test."""
+"""A pytest plugin that runs the due tests of one stage, and records each attempt in the ledger."""
 
 from __future__ import annotations
 
@@ -9,78 +9,54 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.support.runner.long_results import Outcome, save
-from tests.support.runner.selection import keep
+from tests.release_gate import ledger
+from tests.release_gate.ledger import WHOLE_STAGE, Attempt, Outcome
+from tests.release_gate.plan import Plan
+from tests.release_gate.revision import all_tests_digest, current_revision, support_digest
+from tests.support.runner.retries import EXCUSABLE
+from tests.support.runner.selection import is_beyond_ci, keep
 
-
-class Result(msgspec.Struct):
-    """The latest run of a test. `is_retry` means that the test had failed at the same commit."""
-
-    outcome: Outcome
-    commit: str
-    started_at: float
-    seconds: float = 0.0
-    is_retry: bool = False
-
-
-class StageResults(msgspec.Struct):
-    """The result of each test of a stage, or None for a test that has not run.
-
-    :param arguments: the seed and the selectors of the latest run.
-    :param commit: the commit of the latest run.
-    :param succeeded: whether that run of pytest has ended without an error.
-    """
-
-    arguments: list[str] = msgspec.field(default_factory=list)
-    commit: str = ""
-    succeeded: bool = False
-    tests: dict[str, Result | None] = msgspec.field(default_factory=dict)
-
-    def passes(self, commit: str | None = None) -> dict[str, Result]:
-        """Return the tests that have passed at a commit, or by default at any commit."""
-        return {
-            name: result
-            for name, result in self.tests.items()
-            if result and result.outcome is Outcome.PASSED and commit in (None, result.commit)
-        }
-
-    def has_passed(self, arguments: list[str], commit: str | None = None) -> bool:
-        """Return whether every test that the arguments select has passed."""
-        is_complete = self.succeeded and self.arguments == arguments
-        return is_complete and len(self.passes(commit)) == len(self.tests) > 0
-
-
-def load(path: Path) -> StageResults:
-    """Return the stored results, which are empty for a stage that has never run."""
-    return msgspec.json.decode(path.read_bytes() if path.exists() else b"{}", type=StageResults)
+# pytest collects nothing if all tests of a stage have passed earlier.
+_SUCCESS = (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
 
 
 class Recorder:
-    """Deselects the tests that have a stored pass, and stores the results of the others."""
+    """Deselects the tests that have passed or belong to another stage, and records the others."""
 
-    def __init__(self, path: Path) -> None:
-        self._path, self._stage = path, load(path)
+    def __init__(self, plan: Plan, stage: str, repeat: str) -> None:
+        self._stage, self._repeat = stage, repeat
+        self._plan, self._revision = plan, current_revision()
+        self._test_code: dict[str, str] = {}
         self._reports: list[pytest.TestReport] = []
-        self._skipped_files: list[str] = []
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
-        if report.skipped:
-            self._skipped_files.append(report.nodeid)
+        if report.skipped and self._plan.home_of(report.nodeid) in (self._stage, None):
+            self._test_code[report.nodeid] = ""
+            self._record(report.nodeid, Outcome.SKIPPED, "")
 
     @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(
-        self, session: pytest.Session, items: list[pytest.Item]
+        self, config: pytest.Config, items: list[pytest.Item]
     ) -> Generator[None, None, None]:
+        keep(config, items, self._is_own)
         yield
-        if session.testsfailed:  # The list is incomplete, and no test will run.
-            return
-        stage = self._stage
-        stage.tests = {item.nodeid: stage.tests.get(item.nodeid) for item in items}
-        for file in self._skipped_files:
-            stage.tests[file] = Result(Outcome.SKIPPED, stage.commit, time.time())
-        save(self._path, stage)
-        passes = stage.passes()
-        keep(session.config, items, lambda item: item.nodeid not in passes)
+        files = {item.path for item in items}
+        digests = {file: support_digest(file.relative_to(Path.cwd())) for file in files}
+        self._test_code |= {item.nodeid: digests[item.path] for item in items}
+        due = self._without_pass(None if self._repeat == "failed" else self._revision.product)
+        if self._repeat != "all" and not (due and self._plan.stages[self._stage].is_ordered):
+            keep(config, items, lambda item: item.nodeid in due)
+
+    def _is_own(self, item: pytest.Item) -> bool:
+        return self._plan.home_of(item.nodeid, in_ci=not is_beyond_ci(item)) == self._stage
+
+    def _without_pass(self, product: str | None) -> set[str]:
+        attempts = ledger.load(self._stage)
+        return {
+            test
+            for test, code in self._test_code.items()
+            if not ledger.has_passed(attempts, test, code, product)
+        }
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self._reports.append(report)
@@ -90,20 +66,32 @@ class Recorder:
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
         reports, self._reports = self._reports, []
         outcome = Outcome.SKIPPED
-        if any(report.failed for report in reports):
-            outcome = Outcome.FAILED
+        if failed := [report for report in reports if report.failed]:
+            is_excusable = all(EXCUSABLE in report.user_properties for report in failed)
+            outcome = Outcome.TIMED_OUT if is_excusable else Outcome.FAILED
         elif any(report.when == "call" and report.passed for report in reports):
             outcome = Outcome.PASSED
-        commit, last = self._stage.commit, self._stage.tests[nodeid]
-        is_retry = last is not None and (last.outcome, last.commit) == (Outcome.FAILED, commit)
         seconds = sum(report.duration for report in reports)
-        self._stage.tests[nodeid] = Result(outcome, commit, reports[0].start, seconds, is_retry)
-        save(self._path, self._stage)
+        self._record(nodeid, outcome, self._test_code[nodeid], seconds)
+
+    def pytest_sessionfinish(self, exitstatus: int) -> None:
+        if any(report.failed for report in self._reports):  # interrupted during the teardown
+            self.pytest_runtest_logfinish(self._reports[0].nodeid)
+        is_complete = self._test_code and not self._without_pass(self._revision.product)
+        if is_complete and exitstatus in _SUCCESS:
+            self._record(WHOLE_STAGE, Outcome.PASSED, all_tests_digest())
+
+    def _record(self, test: str, outcome: Outcome, code: str, seconds: float = 0) -> None:
+        times = round(time.time() - seconds), round(seconds)
+        ledger.append(Attempt(self._stage, test, outcome, self._revision, code, *times))
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--stage-results", type=Path, help="the results of a release gate's stage")
+    parser.addoption("--stages", type=Path, help="the plan of the release gate, as JSON")
+    parser.addoption("--stage", help="the stage of the release gate")
+    parser.addoption("--repeat", choices=("outdated", "failed", "all"), help="the tests to run")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(Recorder(config.getoption("--stage-results")))
+    plan = msgspec.json.decode(config.option.stages.read_bytes(), type=Plan)
+    config.pluginmanager.register(Recorder(plan, config.option.stage, config.option.repeat))

@@ -10,11 +10,12 @@ import tomllib
 from collections import defaultdict
 from pathlib import Path
 
-from tests.release_gate.plan import load_plan
+from tests.release_gate.plan import BY_HAND, load_plan
 
 ROOT = Path(__file__).parents[2]
 PLAN = load_plan()
 SELECTORS = {selector for stage in PLAN.stages.values() for selector in stage.selectors}
+BENCHMARK = re.compile(r"mark\.benchmark")
 ROW_TESTS = tomllib.loads(Path(__file__).with_name("failure-model.toml").read_text())
 
 
@@ -41,7 +42,7 @@ def is_in_ci(test: str) -> bool:
 def is_in_release_gate(test: str) -> bool:
     if "rotating" in markers(test):
         return test in SELECTORS
-    return not SELECTORS.isdisjoint({test, test.partition("[")[0], test.partition("::")[0]})
+    return PLAN.home_of(test) in PLAN.stages
 
 
 def table_rows() -> dict[str, list[str]]:
@@ -60,13 +61,24 @@ def table_rows() -> dict[str, list[str]]:
 
 
 def test_stages_name_existing_tests_and_steps() -> None:
-    assert [test for test in SELECTORS if "benchmark" in markers(test)] == []
+    named = [test for test in SELECTORS if not (ROOT / test).is_dir()]
+    assert [test for test in named if "benchmark" in markers(test)] == []
+    assert len(SELECTORS) == sum(len(stage.selectors) for stage in PLAN.stages.values())
     assert {step for stage in PLAN.stages.values() for step in stage.needs} == set(PLAN.install)
 
 
+def test_each_test_that_ci_omits_has_a_stage_or_a_reason() -> None:
+    assert PLAN.home_of("tests/new_package/test_new.py::test_long") in PLAN.stages
+    assert all((ROOT / "tests" / test.partition("::")[0]).exists() for test in PLAN.by_hand)
+    # No stage passes the option --benchmarks.
+    files = (file for file in ROOT.glob("tests/**/test_*.py") if BENCHMARK.search(file.read_text()))
+    assert {PLAN.home_of(str(file.relative_to(ROOT))) for file in files} == {BY_HAND}
+
+
 def test_each_stage_is_documented() -> None:
-    page = (ROOT / "docs/development/release-gate.md").read_text()
-    assert re.findall(r"(?m)^\| `([\w-]+)` \|", page) == list(PLAN.stages)
+    page = (ROOT / "docs/development/releases.md").read_text()
+    table = page.partition("| stage |")[2].partition("\n\n")[0]
+    assert re.findall(r"(?m)^\| `([\w-]+)` \|", table) == list(PLAN.stages)
 
 
 def test_each_row_of_the_failure_model_has_one_test() -> None:

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.release_gate import __main__ as command
+from tests.release_gate.ledger import TRACKED_PATH
 from tests.release_gate.plan import Plan, Stage, Step
-from tests.scripts.test_long_run import CONFTEST
 from tests.support.runner.selection import sample
 
+ROOT = Path(__file__).parents[2]
+CONFTEST = """
+def pytest_addoption(parser):
+    parser.addoption("--long", action="store_true")
+    parser.addoption("--seed", type=int)
+"""
 PRELUDE = """
 import os, pytest
 @pytest.fixture(autouse=True)
@@ -22,31 +30,45 @@ def test_good(): pass
 REPAIRABLE = "def test_bad(): assert os.path.exists('repaired')"
 
 
+def git(*arguments: str) -> None:
+    identity = ["-c", "user.name=t", "-c", "user.email=t@example.com"]
+    subprocess.run(["git", *identity, *arguments], check=True, capture_output=True)
+
+
+def write(file: str, text: str) -> None:
+    Path(file).parent.mkdir(parents=True, exist_ok=True)
+    Path(file).write_text(text)
+
+
 class Checkout:
     """A directory with a file of tests for each stage."""
 
     def __init__(self) -> None:
-        self.commit = "first"
-        self.plan = Plan(1, {"build": Step("echo build >>trace", per_commit=True)}, {})
+        self.plan = Plan(1, {"build": Step("echo build >>trace", per_product=True)}, {})
 
     def add(self, name: str, source: str, *tests: str, **fields: object) -> None:
         Path(f"tests/test_{name}.py").write_text(PRELUDE + source)
-        self.plan.stages[name] = Stage({f"test_{name}.py": list(tests)}, 1, **fields)
+        self.plan.stages[name] = Stage(1, {f"test_{name}.py": list(tests)}, **fields)
 
     def run(self, *arguments: str) -> tuple[int, list[str]]:
         """Return the exit status, and the steps and tests that have run."""
         Path("trace").write_text("")
+        write("tests/stages", repr(self.plan))  # an edit of the plan changes the tests' digest
         return command.main(arguments, self.plan), Path("trace").read_text().split()
 
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
     created = Checkout()
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
+    (tmp_path / "checkout").mkdir()
+    monkeypatch.chdir(tmp_path / "checkout")
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setattr(command, "current_commit", lambda: created.commit)
-    Path("tests").mkdir()
+    monkeypatch.delenv("BLIXARD_GATE_LEDGER", raising=False)
+    write(TRACKED_PATH, "")
+    write(".gitignore", "trace\nrepaired\n.*cache\n__pycache__\n")
+    git("init")
+    git("commit", "--allow-empty", "-m", "first")
     Path("pytest.ini").touch()
     Path("conftest.py").write_text(CONFTEST)
     return created
@@ -57,10 +79,11 @@ def test_only_failed_tests_are_repeated_after_a_fix(checkout: Checkout) -> None:
     checkout.add("a", REPAIRABLE, needs=("build",), lane=1)
     assert checkout.run() == (1, ["build", "test_good", "test_bad"])
     Path("repaired").touch()
-    checkout.commit = "second"
-    assert checkout.run("--failed") == (0, ["build", "test_bad"])
+    write("blixard/fix.py", "")
+    assert checkout.run("--failed") == (1, ["build", "test_bad"])
     assert checkout.run("--status") == (1, [])
     assert checkout.run() == (0, ["test_good"])
+    write("docs/limits.md", "")
     assert checkout.run() == (0, [])
     checkout.add("a", REPAIRABLE, "test_new")
     assert checkout.run("--status") == (1, [])
@@ -78,16 +101,66 @@ def test_stage_with_only_stored_passes_is_not_announced_as_failed(
 
 
 @pytest.mark.slow
-def test_ordered_stage_is_repeated_whole(
-    checkout: Checkout, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_ordered_stage_is_repeated_whole(checkout: Checkout) -> None:
     checkout.add("a", REPAIRABLE, is_ordered=True)
     checkout.add("omitted", "")
     checkout.run("a")
     Path("repaired").touch()
-    assert checkout.run("a", "--failed") == (0, ["test_good", "test_bad"])
-    assert "flaky: tests/test_a.py::test_bad" in capsys.readouterr().out
+    write("scripts/lab", "a fix")
+    assert checkout.run("a") == (0, ["test_good", "test_bad"])
     assert checkout.run("--status") == (1, [])
+
+
+@pytest.mark.slow
+def test_second_attempt_does_not_excuse_a_wrong_result(
+    checkout: Checkout, capsys: pytest.CaptureFixture[str]
+) -> None:
+    checkout.add("a", REPAIRABLE)
+    checkout.run()
+    Path("repaired").touch()
+    assert checkout.run("--again") == (1, ["test_good", "test_bad"])
+    assert ", then passed at " in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_changed_support_code_repeats_only_its_tests(checkout: Checkout) -> None:
+    write("tests/helper.py", "")
+    checkout.add("a", "from tests import helper\ndef test_user(): pass", "test_user")
+    checkout.add("b", "")
+    checkout.run()
+    write("tests/helper.py", "changed = True")
+    assert checkout.run() == (0, ["test_user"])
+
+
+@pytest.mark.slow
+def test_directory_takes_the_long_tests_without_another_home(checkout: Checkout) -> None:
+    names = ("named", "listed", "other")
+    source = "".join(f"@pytest.mark.long\ndef test_{name}(): pass\n" for name in names)
+    checkout.add("a", source, "test_named")
+    checkout.plan.by_hand["test_a.py::test_listed"] = "a reason"
+    checkout.plan.stages["rest"] = Stage(1, {".": []})
+    assert checkout.run("rest") == (0, ["test_other"])
+
+
+def test_sitting_runs_cheap_stages_first_and_starts_only_what_fits(checkout: Checkout) -> None:
+    for minutes in (200, 20, 2):
+        checkout.plan.stages[f"s{minutes}"] = Stage(minutes, script=f"echo {minutes} >>trace")
+    assert checkout.run("--minutes", "150") == (1, ["2", "20"])
+    assert checkout.run() == (0, ["200"])
+
+
+@pytest.mark.usefixtures("checkout")
+def test_private_worktree_has_the_last_commit_and_admits_one_run() -> None:
+    Path("scripts").mkdir()
+    script = shutil.copy(ROOT / "scripts/in-gate-worktree", Path.cwd() / "scripts")
+    for version in ("first", "second"):
+        write("code", version)
+        git("add", ".")
+        git("commit", "-m", version)
+        write("code", "an edit")
+        assert subprocess.check_output([script, "cat", "code"], text=True) == version
+    nested = subprocess.run([script, script, "true"], capture_output=True, text=True, check=False)
+    assert nested.returncode == 1 and "already running" in nested.stderr
 
 
 @pytest.mark.slow
@@ -104,7 +177,7 @@ def test_ordered_stage_is_repeated_whole(
 def test_incomplete_stage_does_not_pass(checkout: Checkout, source: str) -> None:
     checkout.add("a", "")
     checkout.add("b", source)
-    checkout.plan.stages["a"].tests["test_b.py"] = []
+    checkout.plan.stages["a"].tests.update(checkout.plan.stages.pop("b").tests)
     assert checkout.run("a")[0] == 1
 
 

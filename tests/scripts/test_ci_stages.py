@@ -1,11 +1,15 @@
 """Tests the legs of a test run: which failed tests are retried, and how results are reported."""
 
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 from tests.scripts.test_lib import bash
+from tests.support.programs.daemon import ROOT
+from tests.support.runner.retries import FLAKY_TESTS, load_flaky_tests
 
 FLAKY = """
 from pathlib import Path
@@ -14,19 +18,25 @@ def test_first_time_fails():
     seen = Path("seen")
     first = not seen.exists()
     seen.touch()
-    assert not first
+    if first:
+        raise TimeoutError
 """
-BROKEN = "def test_broken(): assert False\n"
+BROKEN = "def test_broken(): raise TimeoutError\n"
+LISTED = ("test_flaky.py::test_first_time_fails", "test_broken.py::test_broken")
 
 
-def run(directory: Path, folder: str = ".", **tests: str) -> list[str]:
+def run(directory: Path, **tests: str) -> list[str]:
     """Run one suite and its retry. Return the closing table, followed by "failed" on failure."""
-    (directory / folder).mkdir(parents=True, exist_ok=True)
+    (directory / FLAKY_TESTS).parent.mkdir()
+    (directory / FLAKY_TESTS).write_text(
+        "".join(f'[[flaky]]\ntest = "{test}"\ncause = "c"\nfix_by = "9"\n' for test in LISTED)
+    )
     for name, text in tests.items():
-        (directory / folder / f"test_{name}.py").write_text(text)
+        (directory / f"test_{name}.py").write_text(text)
     result = bash(
-        f"cd {directory}; SELECTED=; leg one suite {sys.prefix} s -p no:randomly;"
+        f"cd {directory}; SELECTED=; leg one suite {sys.prefix} s -p tests.support.runner.retries;"
         f"retry_failed {sys.prefix} s one; show_legs || echo failed",
+        PYTHONPATH=str(ROOT),
         PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",  # these tests need no plugins, which load for a second
     )
     return result.stdout[result.stdout.index("result ") :].splitlines()
@@ -38,17 +48,18 @@ def test_a_test_that_passes_when_retried_is_reported_as_flaky(tmp_path: Path) ->
     assert table[2].split()[0] == "passed"
     assert "retry of 1 of one" in table[2]
     assert table[-4:-2] == [
-        "1 passed only when retried; find the cause:",
+        "1 passed only when retried; see .ci/flaky-tests.toml:",
         "  test_flaky.py::test_first_time_fails",
     ]
     assert table[-1] == "2 passed, 0 failed"
 
 
-@pytest.mark.parametrize("folder", ["tests/consensus/raft", "tests/system/sim"])
-def test_consensus_and_simulation_tests_are_not_retried(tmp_path: Path, folder: str) -> None:
-    table = run(tmp_path, folder, flaky=FLAKY)
-    assert table[1].startswith("FAILED")
-    assert table[-2:] == ["0 passed, 1 failed", "failed"]
+def test_each_flaky_test_exists_and_has_a_cause_and_a_future_version() -> None:
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    for entry in load_flaky_tests(ROOT):
+        file, _, name = entry.test.partition("[")[0].partition("::")
+        assert f"def {name}(" in (ROOT / file).read_text()
+        assert entry.cause and Version(entry.fix_by) > Version(version), entry
 
 
 @pytest.mark.parametrize(
@@ -57,9 +68,8 @@ def test_consensus_and_simulation_tests_are_not_retried(tmp_path: Path, folder: 
         pytest.param(BROKEN, True, id="fails again"),
         pytest.param("import nothing_like_that\n", False, id="cannot be collected"),
         pytest.param("def test_end(): import os; os._exit(1)\n", False, id="ends its process"),
-        pytest.param(
-            "".join(f"def test_{n}(): assert False\n" for n in range(9)), False, id="too many"
-        ),
+        pytest.param("def test_broken(): assert False\n", False, id="wrong result"),
+        pytest.param("def test_other(): raise TimeoutError\n", False, id="not listed"),
     ],
 )
 def test_a_broken_suite_stays_failed(tmp_path: Path, text: str, retried: bool) -> None:

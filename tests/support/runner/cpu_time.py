@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-_SHOWN_FILES = 15
+_SHOWN_FILES = 5
 
 
 def process_tree_seconds() -> float:

@@ -1,6 +1,6 @@
 """A pytest plugin that reduces each matrix to a sample, and can omit the tests of CI.
 
-Only the long run and the release gate load the plugin, so plain pytest runs whole matrices.
+Only scripts/test --long and the release gate load the plugin. Plain pytest runs whole matrices.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable
 import pytest
 
 LARGER_WITH_LONG = (
-    "tests/daemon/recovery/",
     "tests/schema/test_model_matches_proto.py",
     "tests/system/faults/test_faults.py::test_fault[volume-killed]",
     "tests/system/permissions/test_decision_table.py",
@@ -42,7 +41,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("--beyond-ci"):
-        keep(config, items, _is_beyond_ci)
+        keep(config, items, is_beyond_ci)
     matrices = defaultdict[tuple[str, int], set[str]](set)
     for item in items:
         # A case that the command line names always runs.
@@ -54,6 +53,12 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     keep(config, items, lambda item: item.nodeid not in omitted)
 
 
-def _is_beyond_ci(item: pytest.Item) -> bool:
-    is_larger = item.nodeid.startswith(LARGER_WITH_LONG) and "simulated" not in item.name
+def is_beyond_ci(item: pytest.Item) -> bool:
+    """Return whether CI omits the test, or runs it at a smaller size."""
+    is_repeated_in_real_time = (
+        "new_cluster" in getattr(item, "fixturenames", ())
+        and "simulated" not in item.name.partition("[")[2]
+        and not item.get_closest_marker("real_time")
+    )
+    is_larger = is_repeated_in_real_time or item.nodeid.startswith(LARGER_WITH_LONG)
     return is_larger or item.get_closest_marker("long") is not None

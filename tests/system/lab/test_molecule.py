@@ -14,7 +14,6 @@ pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3 * TIMEOU
 SCENARIOS = sorted(file.parent.name for file in ROOT.glob("molecule/*/molecule.yml"))
 
 
-@pytest.mark.rotating(3)
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_scenario_passes(scenario: str) -> None:
     binaries = ROOT / ".venv" / "bin"

@@ -1,8 +1,7 @@
-"""The child processes of the long run and of the release gate."""
+"""The child processes of the release gate."""
 
 from __future__ import annotations
 
-import hashlib
 import math
 import os
 import signal
@@ -16,18 +15,6 @@ from typing import IO
 
 PYTEST = (sys.executable, "-m", "pytest", "--long", "-p", "tests.support.runner.selection")
 _TEARDOWN_SECONDS = 300
-
-
-def current_commit() -> str:
-    """Return the commit, followed by a digest of the uncommitted changes if there are any."""
-
-    def git(*arguments: str) -> bytes:
-        return subprocess.run(["git", *arguments], capture_output=True, check=False).stdout
-
-    commit = git("rev-parse", "--short=8", "HEAD").decode().strip() or "no-git"
-    untracked = os.fsdecode(git("ls-files", "-z", "--others", "--exclude-standard")).split("\0")
-    changes = git("diff", "HEAD") + git("hash-object", "--", *filter(os.path.isfile, untracked))
-    return f"{commit}+{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
 
 
 def interrupt_on_signals() -> None:
