@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from blixard.model.replicated.catch_up import CATCH_UP_LEVEL
 from blixard.model.replicated.descriptions import Description
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
@@ -55,6 +56,11 @@ def scan_key(state: ClusterState, node: str, pool: str = "") -> str:
 def needs_scan(state: ClusterState, node: str, pool: str = "") -> bool:
     """Return whether a node's data directory or pool may have data that is newer than the state."""
     return state.catch_up is not None and scan_key(state, node, pool) not in state.catch_up.scanned
+
+
+def is_catching_up(state: ClusterState, node: str) -> bool:
+    """Return whether a node must not act on its records yet, because its data may be newer."""
+    return state.level >= CATCH_UP_LEVEL and needs_scan(state, node)
 
 
 def awaited_nodes(state: ClusterState) -> list[str]:

@@ -29,6 +29,7 @@ from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import Activity, Fate, NodeAction
 from blixard.state.activities.traits import TRAITS
 from blixard.state.backup.operations import absence_reason
+from blixard.state.catch_up_status import is_catching_up
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 
@@ -108,6 +109,8 @@ class OperationLoop:
         return ""
 
     def _resume_backups(self) -> None:
+        if is_catching_up(self._ports.state(), self._ports.node):
+            return  # The VM may have other disks or another tenant by now. The operation fails.
         for operation in list(self._operations.unattended()):
             if operation.handed_over and operation.id not in self._operations.endings:
                 self._operations.start(operation.backup, partial(self._resume, operation))

@@ -23,6 +23,7 @@ from blixard.model.base import Value
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
+from blixard.state.catch_up_status import is_catching_up
 from blixard.state.cluster import ClusterState
 
 
@@ -143,6 +144,33 @@ def with_lost_guests(
     return instructions._replace(guarded=instructions.guarded - lost, lost=instructions.lost | lost)
 
 
+def disputed_guests(
+    instructions: Instructions, state: ClusterState, node: str, vms: VmSets
+) -> frozenset[str]:
+    """Return the guarded guests that seem lost, but only by records that may be outdated.
+
+    After a state restore, such a VM may have come to this node since the state backup, or may
+    really have failed over. Until the node has caught up, the guest is neither killed nor thawed.
+    """
+    if not is_catching_up(state, node):
+        return frozenset()
+    return instructions.guarded - with_lost_guests(instructions, state, node, vms).guarded
+
+
+def keeping_guests(
+    new: Instructions, old: Instructions, guests: frozenset[str], now: float
+) -> Instructions:
+    """Return the new instructions without any change that would kill or thaw one of the guests."""
+    if not guests:
+        return new
+    return new._replace(
+        guarded=new.guarded | guests,
+        lost=new.lost - (guests - old.lost),
+        deadline=new.deadline if lease_holds(old, now) else old.deadline,
+        watchdog=old.watchdog,
+    )
+
+
 def unlistable(vms: VmSets, instructions: Instructions, *, kills_shared: bool) -> frozenset[str]:
     """Return the guests that the guard cannot fence as their pools and their devices require.
 
@@ -185,10 +213,11 @@ def plan_arming(
     )
     unlisted = wanted - instructions.guarded - instructions.lost
     unarmed = (wanted & verdicts.viable & instructions.guarded) - armed if is_ready else ()
+    disputed = disputed_guests(instructions, state, node, vms)
     return ArmingPlan(
         # List an armed VM's guest even if the node is not ready. After a boot of the host, VMs are
         # still armed although the guard's list is empty.
         to_list=frozenset(unlisted if is_ready else unlisted & armed),
         to_arm={uuid: state.vms[uuid].permit_epoch for uuid in unarmed},
-        to_disarm=frozenset((instructions.guarded | armed) - wanted),
+        to_disarm=frozenset((instructions.guarded | armed) - wanted - disputed),
     )

@@ -12,6 +12,7 @@ from blixard.guard.messages import Instructions, Status
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ha.arming import is_acknowledged
 from blixard.scheduler.faults import is_reset_harmless
+from blixard.state.catch_up_status import is_catching_up
 from blixard.state.cluster import ClusterState
 
 
@@ -20,6 +21,8 @@ def handed_over_guests(state: ClusterState, node: str) -> frozenset[str]:
 
     These guests stay listed as lost, because a hung libvirtd may still carry out an earlier start.
     """
+    if is_catching_up(state, node):
+        return frozenset()  # The VMs may have returned since the state backup.
     return frozenset(
         old_disk.vm
         for old_disk in state.old_disks.values()

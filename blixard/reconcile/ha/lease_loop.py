@@ -34,6 +34,8 @@ from blixard.reconcile.ha.arming import (
     Verdicts,
     VmSets,
     current_ability,
+    disputed_guests,
+    keeping_guests,
     plan_arming,
     with_lost_guests,
 )
@@ -304,6 +306,9 @@ class LeaseLoop:
 
     def _instruct(self, instructions: Instructions) -> None:
         """Instruct the guard. After a failure the old instructions apply, which is always safe."""
+        old, ports = self.guard.instructions, self._ports
+        disputed = disputed_guests(old, ports.state(), ports.node, self._vm_sets)
+        instructions = keeping_guests(instructions, old, disputed, self.guard.clock())
         shared = instructions.shared & (instructions.guarded | instructions.lost)
         try:
             self.guard.instruct(instructions._replace(shared=shared))
