@@ -142,6 +142,11 @@ def _data_risks(
 
 def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) -> Iterator[str]:
     attached = {disk.volume for disk in vm.spec.disks}
+    if old_disk.owner != vm.owner:
+        yield (
+            f"old disk {old_disk.id} belongs to the VM's former tenant {old_disk.owner}: the "
+            f"return gives its data to tenant {vm.owner}"
+        )
     if vm.live_copy:
         yield "the live copy ends, and the guest's writes since its start are lost"
     if rollback := _intact_disks_note(vm, pools):
