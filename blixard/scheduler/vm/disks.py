@@ -169,13 +169,16 @@ def plan_volume(
 
 def _node_with_pool(state: ClusterState, pool: str, preferred: str) -> str:
     """Return the first node that can use the pool, trying `preferred` first."""
+    nodes = sorted(state.nodes)
+    if preferred in state.nodes or not nodes:  # The client may have called a witness.
+        nodes.insert(0, preferred)
     usable = (
         node
-        for node in (preferred, *sorted(state.nodes))
+        for node in nodes
         if not access_blocker(state, [pool], node)
         and (node == preferred or not unreachable_reason(state, node))
     )
-    return next(usable, preferred)
+    return next(usable, nodes[0])
 
 
 def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:

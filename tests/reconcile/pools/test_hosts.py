@@ -415,6 +415,12 @@ async def test_a_volume_of_a_highly_available_vm_stays_on_shared_pools(
         plan_volume(state, "data", node="n1", pool=pool)
 
 
+@pytest.mark.parametrize("pool", ["", "nas"])
+async def test_a_volume_requested_from_a_witness_goes_to_a_node(hosts: Hosts, pool: str) -> None:
+    plan = plan_volume(hosts.state, "data", size_mib=4, node="witness", pool=pool)
+    assert plan.after.node == "n1"
+
+
 async def test_a_snapshot_is_taken_before_a_pending_move_and_survives_a_failover(
     hosts: Hosts,
 ) -> None:
