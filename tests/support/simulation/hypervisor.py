@@ -106,6 +106,11 @@ class GuardService:
         self._guard = Guard(self, host.domains, SimulatedWatchdog(), self._loop.time)
         self._check_regularly()
 
+    def is_fencing(self, uuid: str) -> bool:
+        """Return whether the guard lists a guest, and the node's lease has ended."""
+        instructions = self._guard.instructions
+        return uuid in instructions.guarded and instructions.deadline <= self._loop.now
+
     def read_instructions(self) -> Instructions:
         if self._instructions is None:
             raise FileNotFoundError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
-from contextlib import nullcontext
+from contextlib import aclosing, nullcontext
 from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -153,6 +153,15 @@ class Peers(PeerConnections):
 
     async def read_index(self, to: int) -> int:
         return await self._call(to, lambda peer: peer._node.engine.read_index())
+
+    async def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
+        if (peer := self._find(to)) is None:
+            raise not_sent(self._name_of(to))
+        updates = partial(peer._node.engine.stream_updates, self._identity.number, after)
+        async with aclosing(self._network.stream(peer.process, updates)) as frames:
+            async for frame in frames:
+                yield frame
+        raise not_sent(self._name_of(to))
 
     async def unary(self, to: int, call: Call) -> Value:
         call = self._forwarded(call)

@@ -25,7 +25,8 @@ from tests.support.simulation.loop import Process, current_process, running_loop
 
 EPOCH = 1_735_689_600
 """The Unix time at which the loop's clock was 0: the beginning of 2025."""
-_REAL_TIMES = EPOCH + 180 * 86_400
+SKIPPED_SECONDS_MAX = 380 * 86_400
+_REAL_TIMES = EPOCH + SKIPPED_SECONDS_MAX + 10 * 86_400
 """A later modification time was set by the real kernel."""
 _DATETIME_USERS = (
     "daemon.cluster.saved_keys",
@@ -40,6 +41,8 @@ class System:
     def __init__(self, root: Path, patch: pytest.MonkeyPatch) -> None:
         self.clock_offsets: dict[str, float] = defaultdict(float)
         """How many seconds the wall clock of each host is ahead."""
+        self.skipped_seconds = 0
+        """Advances the wall clocks and the age of the state, but no timer and no lease."""
         self._loop, self._root = running_loop(), f"{root}/"
         self._lock_holders: dict[int, Process] = {}
         self._flock = fcntl.flock
@@ -54,7 +57,10 @@ class System:
 
     def wall_time(self) -> float:
         """Return the Unix time of the caller's host."""
-        return EPOCH + self._loop.now + self.clock_offsets[current_process().host]
+        return EPOCH + self._age() + self.clock_offsets[current_process().host]
+
+    def _age(self) -> float:
+        return self._loop.now + self.skipped_seconds
 
     def release_locks(self, process: Process) -> None:
         """Release the file locks of an ended process."""
@@ -75,6 +81,7 @@ class System:
             "clock_gettime": self._loop.time,
         }.items():
             patch.setattr(time, name, self._until_closed(clock, getattr(time, name)))
+        patch.setattr("blixard.daemon.cluster.timekeeping.monotonic_seconds", self._age)
         patch.setitem(ImageScrubber.__init__.__kwdefaults__, "clock", self.wall_time)
         for module in _DATETIME_USERS:
             patch.setattr(f"blixard.{module}.datetime", _Datetime)

@@ -8,8 +8,11 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.fake import migration
 from blixard.model import start_order
+from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, StepRecord, StepState
+from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.drain import deadline_loop, plan, steps
+from blixard.reconcile.ha import leader_loop
 from blixard.reconcile.migration.source import MigrationSource
 from blixard.scheduler.ha import start_delays
 from blixard.services.backup import selection
@@ -18,6 +21,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.migration import drain
 from blixard.state.scope import Scope
 from blixard.state.vm import backup_transfers
+from tests.support.simulation.hypervisor import Hypervisor
 from tests.system.sim.cluster.world import TENANTS
 
 
@@ -80,6 +84,22 @@ def shared_start_order() -> None:
     patch.object(start_order, "awaited_tenants", lambda _: TENANTS).start()
 
 
+def failing_migrations() -> None:
+    """Every live migration fails, and leaves its guest on the source."""
+    error = BlixardError(Code.UNAVAILABLE, "the migration's connection was closed")
+    patch.object(Hypervisor, "send", side_effect=error).start()
+
+
+def idle_schedules() -> None:
+    """No schedule ever runs."""
+    patch.object(ScheduleLoop, "start", lambda self: None).start()
+
+
+def no_failovers() -> None:
+    """An expired lease starts no failover."""
+    patch.object(leader_loop, "leases_awaiting_failover", lambda state: []).start()
+
+
 BUGS = {
     bug.__name__: bug
     for bug in (
@@ -93,5 +113,8 @@ BUGS = {
         visible_schedules,
         shared_start_delays,
         shared_start_order,
+        failing_migrations,
+        idle_schedules,
+        no_failovers,
     )
 }

@@ -30,9 +30,11 @@ from blixard.model.errors import BlixardError
 from tests.support.simulation import threads
 from tests.support.simulation.loop import VirtualLoop, current_process
 from tests.system.sim.cluster.actor import Actor, NotApplicableError, current_actor
-from tests.system.sim.cluster.checks.ending import ViolationError, check_ending, wait_for_steps
+from tests.system.sim.cluster.checks.ending import check_ending, wait_for_steps
+from tests.system.sim.cluster.checks.waiting import ViolationError
 from tests.system.sim.cluster.plan import PlannedStep
 from tests.system.sim.cluster.requests import describe
+from tests.system.sim.cluster.variants import Variant
 from tests.system.sim.cluster.world import World
 
 _PAUSES_SECONDS = (0, 0.002, 0.02, 0.05, 0.2, 0.5)
@@ -49,18 +51,22 @@ class Result:
     tried: Counter[str] = field(default_factory=Counter)
     accepted: Counter[str] = field(default_factory=Counter)
     rpcs: Counter[str] = field(default_factory=Counter)
+    outcomes: Counter[str] = field(default_factory=Counter)
+    final_outcomes: Counter[str] = field(default_factory=Counter)
     digest: int = 0
     virtual_seconds: float = 0
     cpu_seconds: float = 0
 
 
-def run(seed: int, steps: Iterable[PlannedStep], count: int, *, trace: bool = False) -> Result:
+def run(
+    seed: int, variant: Variant, steps: Iterable[PlannedStep], count: int, *, trace: bool = False
+) -> Result:
     """Run steps until `count` of them were accepted, and then check the ending."""
     sys.stdout.flush()
     with _directory(seed) as root:
         reader, writer = os.pipe()
         if (child := os.fork()) == 0:
-            _run_in_child(_Run(seed, root, trace), steps, count, writer)
+            _run_in_child(_Run(seed, variant, root, trace), steps, count, writer)
         os.close(writer)
         with open(reader, "rb") as pipe:
             data = pipe.read()
@@ -108,14 +114,14 @@ def _run_in_child(one: _Run, steps: Iterable[PlannedStep], count: int, pipe: int
 
 
 class _Run:
-    def __init__(self, seed: int, root: Path, trace: bool) -> None:
-        self.seed, self._root, self._is_traced = seed, root, trace
+    def __init__(self, seed: int, variant: Variant, root: Path, trace: bool) -> None:
+        self.seed, self._variant, self._root, self._is_traced = seed, variant, root, trace
         self._actors: list[Actor] = []
         self._running: list[Actor] = []
         self._accepted = 0
 
     async def run(self, steps: Iterable[PlannedStep], count: int) -> Result:
-        world = self._world = World(self._root, pytest.MonkeyPatch(), self.seed)
+        world = self._world = World(self._root, pytest.MonkeyPatch(), self.seed, self._variant)
         if self._is_traced:
             world.trace = self._print
         logger = structlog.make_filtering_bound_logger(logging.INFO)
@@ -130,6 +136,8 @@ class _Run:
             tried=Counter(actor.planned.kind for actor in actors if actor.events),
             accepted=Counter(actor.planned.kind for actor in actors if actor.is_accepted),
             rpcs=world.accepted_rpcs,
+            outcomes=world.outcomes,
+            final_outcomes=world.final_outcomes,
             digest=world.digest,
             virtual_seconds=world.elapsed,
             cpu_seconds=time.process_time(),
@@ -156,7 +164,7 @@ class _Run:
             return
         pause = _PAUSES_SECONDS[actor.planned.number % len(_PAUSES_SECONDS)]
         # An outage lasts long, and would otherwise take up most steps of a run.
-        threads.sleep(pause * 5 ** len(self._world.faulty))
+        threads.sleep(pause * 5 ** min(len(self._world.faulty), 2))
         wait_for_steps(self._world, self._world.exclusive)
 
     def _act(self, actor: Actor) -> None:

@@ -14,9 +14,11 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.aiokit.wakeup import resolve_future, wait_for_event
 from blixard.client.blocking import Client
+from blixard.daemon.cluster.registration import NodeRegistration
 from blixard.hypervisor.fake import Faults
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.live_disks import draft_path
@@ -25,9 +27,9 @@ from blixard.model.cluster import Role
 from blixard.model.device import DeviceBus, DeviceClassSpec
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
-from blixard.model.replicated.commands import decode
+from blixard.model.replicated.commands import FEATURE_LEVEL, decode
 from blixard.model.replicated.members import MemberRole
-from blixard.model.replicated.records import Outcome
+from blixard.model.replicated.records import NodeRecord, Outcome
 from blixard.model.tenant import SHARED
 from blixard.schema.methods import Method
 from blixard.state.cluster import ClusterState
@@ -41,9 +43,12 @@ from tests.system.lab.sequences.model import LOCAL_POOL, SHARED_POOL
 from tests.system.sim.cluster.checks.base import Check
 from tests.system.sim.cluster.checks.data import DataCheck
 from tests.system.sim.cluster.checks.invariants import INVARIANTS
+from tests.system.sim.cluster.checks.outcomes import Outcomes
+from tests.system.sim.cluster.checks.store_damage import StoreDamage
 from tests.system.sim.cluster.checks.tenant_data import TenantData
 from tests.system.sim.cluster.checks.tenant_effects import TenantEffects
 from tests.system.sim.cluster.requests import RecordingConnection
+from tests.system.sim.cluster.variants import SHAPES, WITNESS, Variant
 
 TENANTS = ("red", "blue")
 STORE, NETWORK, DEVICE_CLASS = "nas", "back", "dongle"
@@ -53,14 +58,20 @@ _EXTENSION_SECONDS_MAX = 150
 
 
 class World(SimulatedCluster):
-    """Three voters with two pools and a backup store. `failure` receives the first violation."""
+    """A cluster with two pools and a backup store. `failure` receives the first violation."""
 
     settings = SimulatedCluster.settings | {
         "consensus.snapshot_every_entries": 200,
         "vm.fake_devices": ["usb:0529:0001:A1"],
     }
 
-    def __init__(self, root: Path, patch: pytest.MonkeyPatch, seed: int) -> None:
+    def __init__(self, root: Path, patch: pytest.MonkeyPatch, seed: int, variant: Variant) -> None:
+        roles = {f"node{number}": role for number, role in enumerate(SHAPES[variant.shape], 1)}
+        self.roles = {n: MemberRole(role.replace(WITNESS, "voter")) for n, role in roles.items()}
+        self.voters = [name for name in roles if self.roles[name] is MemberRole.VOTER]
+        self.hypervisors = [name for name in roles if roles[name] != WITNESS]
+        self.outdated = list(roles) if variant.is_upgraded else []
+        """The hosts that report the previous feature level."""
         self.loop, self.random = running_loop(), Random(f"world {seed}")
         self.failure: asyncio.Future[tuple[str, str]] = self.loop.create_future()
         self.trace: Callable[..., None] = lambda *values: None
@@ -76,7 +87,9 @@ class World(SimulatedCluster):
         self.exclusive: list[object] = []
         self.fault_keepers: list[object] = []
         self.faults_ended = asyncio.Event()
-        self.has_damaged_store = False
+        self.store_damage = StoreDamage(root / STORE)
+        self.outcomes, self.final_outcomes = Counter[str](), Counter[str]()
+        """What the cluster has done during the faults, and afterwards."""
         self.refused_with_advice: list[tuple[Method, Value]] = []
         self.accepted_rpcs = Counter[str]()
         self.applied_index = self.digest = 0
@@ -87,7 +100,8 @@ class World(SimulatedCluster):
         self.data = DataCheck(self, patch)
         self.checks: list[Check] = [*(check(self) for check in INVARIANTS), self.data]
         self.ownership = TenantData(self)
-        self.checks += [self.ownership, TenantEffects(self, patch, TENANTS)]
+        self.checks += [self.ownership, TenantEffects(self, patch, TENANTS), Outcomes(self)]
+        self._report_levels(patch)
         self._observe_log(patch)
         self._slow_down_hypervisor(patch)
         # By default, the files of an interrupted restore wait a day for a retry.
@@ -107,11 +121,23 @@ class World(SimulatedCluster):
     def elapsed(self) -> float:
         return self.loop.now - self._began_at
 
+    @property
+    def tolerates_fault(self) -> bool:
+        """Whether a quorum survives the fault of one more host."""
+        return len(self.faulty) < len(self.voters) // 2
+
+    def count(self, outcome: str) -> None:
+        (self.final_outcomes if self.faults_ended.is_set() else self.outcomes)[outcome] += 1
+
     async def open(self, image_tenant: str = SHARED) -> None:
-        await super().open(image_tenant)
+        with self._monkeypatch.context() as patch:
+            for module in ("model.replicated.commands", "reconcile.cluster.members"):
+                patch.setattr(f"blixard.{module}.FEATURE_LEVEL", self._level_of("node1"))
+            await super().open(image_tenant)
         client, choice = self.client, self.random.choice
-        await self.add_hosts("node2", "node3", role=MemberRole.VOTER)
-        await client.pin_image("tiny", "1", list(self.hosts))
+        for name, role in list(self.roles.items())[1:]:
+            await self.add_hosts(name, role=role)
+        await client.pin_image("tiny", "1", self.hypervisors)
         for name in (LOCAL_POOL, SHARED_POOL):
             (path := self.root / name).mkdir()
             is_shared = name == SHARED_POOL
@@ -125,8 +151,8 @@ class World(SimulatedCluster):
         await client.set_vm_retention(choice((0, 3600)))
         for name in TENANTS:
             self._tokens[name] = await client.create_token(name, Role.OPERATOR, tenants=[name])
-        await self.until(lambda: len(self.state.leases) == len(self.hosts))
-        await self.until(lambda: len(self.state.images["tiny:1"].holders) == len(self.hosts))
+        await self.until(lambda: len(self.state.leases) == len(self.hypervisors))
+        await self.until(lambda: len(self.state.images["tiny:1"].holders) == len(self.hypervisors))
         self.network.latency = choice((0.0002, 0.002, 0.02))
         self.storage.store_seconds = choice((0.01, 0.3, 1))
         self.loop.thread_delay_probability = choice((0.01, 0.05, 0.2))
@@ -180,6 +206,26 @@ class World(SimulatedCluster):
         if has_changed and host.domains.is_executing(record.domain.uuid):
             for check in self.checks:
                 check.on_guest_running(host, record)
+
+    def _new_host(self, name: str) -> SimulatedHost:
+        host = super()._new_host(name)
+        host.settings["node.witness"] = name not in self.hypervisors
+        return host
+
+    async def _until_reachable(self, name: str) -> None:
+        if name in self.hypervisors:  # A witness has no node record.
+            await super()._until_reachable(name)
+
+    def _level_of(self, host: str) -> int:
+        return FEATURE_LEVEL - (host in self.outdated)
+
+    def _report_levels(self, patch: pytest.MonkeyPatch) -> None:
+        register = NodeRegistration.register
+
+        async def register_level(registration: NodeRegistration, node: NodeRecord) -> None:
+            await register(registration, replace(node, level=self._level_of(node.name)))
+
+        patch.setattr(NodeRegistration, "register", register_level)
 
     def _call_watchers(self) -> None:
         for watcher in self.watchers:

@@ -26,6 +26,7 @@ class CatchUpCheck(Check):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
+        world.data.notice_repairs()
         self.lost = lost = world.state
         vms = lost.vms.values()
         self._unfinished = {vm.uuid for vm in vms if vm.report.state is VmState.CREATING}
@@ -38,7 +39,7 @@ class CatchUpCheck(Check):
             for vm in vms
             if world[vm.node].domains.is_executing(vm.uuid) and vm.settled
             if world[vm.node].domains.records[vm.uuid].state is not DomainState.STOPPING
-            if not (vm.is_armed or activities(lost, vm))
+            if not activities(lost, vm)
         }
         for vm in vms:
             if vm.uuid in self._unfinished or vm.restoring or vm.recovering:
@@ -48,6 +49,12 @@ class CatchUpCheck(Check):
     def on_command(self, command: Command, before: ClusterState, after: ClusterState) -> None:
         deleted = recorded_disks(after).keys() - self._kept - self._replaced
         self.world.data.losses.destroyed.update(deleted)
+
+    def excuse_fenced_guests(self) -> None:
+        """When its lease ends, a node kills the armed guests with shared disks or host devices."""
+        for node, uuid in list(self._boots):
+            if self.lost.vms[uuid].is_fenced_by_kill and self.world[node].guard.is_fencing(uuid):
+                del self._boots[node, uuid]
 
     def verify(self) -> None:
         """Check the state after all hosts have returned."""
@@ -63,5 +70,3 @@ class CatchUpCheck(Check):
             if uuid not in self._kept:
                 for forgotten in transfers[len(state.backup_transfers.get(uuid, ())) :]:
                     world.ownership.forget_transfer(uuid, forgotten.source)
-        for data in state.catch_up.undecided:
-            world.fail("a recovery needs a decision", data.reason)

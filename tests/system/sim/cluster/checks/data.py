@@ -13,10 +13,11 @@ from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.fake.domains import NO_SPACE_REASON
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import live_disks
-from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.host.layout import Layout, is_shared
 from blixard.model.replicated.commands import Command, ReportVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
+from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.cluster import ClusterState
 from tests.support.simulation.host import SimulatedHost
 from tests.support.simulation.hypervisor import Hypervisor
@@ -56,6 +57,16 @@ class DataCheck(Check):
             if self.world.storage.full or source is None or source.node != vm.node:
                 self.losses.destroyed.update(disk_keys(state, vm).values())
 
+    def notice_repairs(self) -> None:
+        """Stop excusing each destroyed disk that a restore or a failover has brought back."""
+        state, destroyed = self.world.state, self.losses.destroyed
+        for vm in state.vms.values():
+            if vm.live_copy or vm.restoring or vm.recovering or vm.clone_of or vm.deleting:
+                continue
+            paths = DiskPaths(state, vm.node, Layout(self.world[vm.node].data_dir)).disks(vm)
+            keys = disk_keys(state, vm)
+            destroyed.difference_update(keys[name] for name in paths if paths[name].exists())
+
     def on_guest_running(self, host: SimulatedHost, record: DomainRecord) -> None:
         if not self._is_discarded(record.domain.uuid):
             self.verify_domain(record)
@@ -90,7 +101,7 @@ class DataCheck(Check):
         """Check a disk, and return its version if that version is allowed."""
         allowed = self.versions.allowed(key).union(also_allowed)
         try:
-            version = self._read(path, allowed)
+            version = self._read(path, key)
         except FileNotFoundError:
             self.world.fail("a disk is missing", f"{name} lacks {path}")
             return None
@@ -109,7 +120,7 @@ class DataCheck(Check):
         vm = self.world.state.vms.get(uuid)
         return bool(vm and vm.restoring and not vm.restoring.backup)
 
-    def _read(self, path: Path, allowed: frozenset[int]) -> int | None:
+    def _read(self, path: Path, key: str) -> int | None:
         fingerprint, version = self._verified.get(path, (None, None))
         if fingerprint == _fingerprint(path):
             return version
@@ -117,7 +128,7 @@ class DataCheck(Check):
         if live_disks.disk_of(str(path)) == str(path):
             return self.versions.identify(data)
         # A live copy's overlay has only the new writes. All bytes are compared after the merge.
-        return stamp_of(data) or min(allowed)
+        return stamp_of(data) or self.losses.restored_versions[key]
 
     def _observe_checkpoints(self, patch: pytest.MonkeyPatch) -> None:
         save = Hypervisor._save_silently
@@ -161,6 +172,7 @@ class DataCheck(Check):
             name, uuid, backup_id = target.name.split(".")
             versions = self._backed_up[current_process().host, uuid]
             self.losses.backups[backup_id] = Backup(backup_id, name, uuid, target, versions)
+            self.world.store_damage.add_backup(backup_id, target)
 
 
 def disks_of(record: DomainRecord) -> Iterator[tuple[str, Path]]:

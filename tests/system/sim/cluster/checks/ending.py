@@ -19,35 +19,13 @@ from blixard.model.trash import TrashState
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
-from tests.support.simulation import threads
 from tests.system.lab.sequences.model import SHARED_POOL
 from tests.system.sim.cluster.checks.losses import disk_keys
+from tests.system.sim.cluster.checks.progress import Progress
+from tests.system.sim.cluster.checks.waiting import PATIENCE_SECONDS, eventually
 from tests.system.sim.cluster.world import STORE, World
 
-PATIENCE_SECONDS = 700
-"""The product waits up to ten minutes for a host, or before it removes staged files."""
 _STALL_SECONDS = 200
-
-
-class ViolationError(Exception):
-    """Its arguments are those of `World.fail`."""
-
-
-def eventually(
-    world: World, rule: str, pending: Callable[[], Iterator[str]], seconds: float = PATIENCE_SECONDS
-) -> None:
-    """Wait until `pending` yields nothing. A refused request also counts as pending."""
-    began_at = world.elapsed
-    while True:
-        try:
-            found = list(pending())
-        except BlixardError as error:
-            found = [f"refused: {error}"]
-        if not found:
-            return
-        if (waited := world.elapsed - began_at) > seconds:
-            raise ViolationError(rule, "; ".join(found))
-        threads.sleep(0.5 + waited / 5)
 
 
 def wait_for_steps(world: World, steps: Sequence[object]) -> None:
@@ -65,8 +43,9 @@ def wait_for_steps(world: World, steps: Sequence[object]) -> None:
 
 def _cancel_damaged_copies(world: World, client: Client) -> None:
     """A live restore from a damaged backup, and all work behind it, waits for the operator."""
-    for vm in world.state.vms.values() if world.has_damaged_store else ():
-        if vm.live_copy and vm.live_copy.status.error and not vm.deleting:
+    for vm in world.state.vms.values():
+        is_damaged = world.data.losses.restored_from.get(vm.uuid) in world.store_damage.backups
+        if is_damaged and vm.live_copy and vm.live_copy.status.error and not vm.deleting:
             clones = pending_clones(world.state, vm)
             for name in (each.name for each in (vm, *clones) if each.spec.deletion_protection):
                 client.update_vm(VmSpec(name=name), update_mask=["deletion_protection"])
@@ -78,16 +57,21 @@ def _cancel_damaged_copies(world: World, client: Client) -> None:
 def check_ending(world: World) -> None:
     """Check a cluster whose faults and steps have ended."""
     client = world.client_of(world["node1"])
-    for rule, pending in (
-        ("an operation never ends", _operations),
-        ("a VM never settles", _unsettled_vms),
-        ("a VM cannot start", _stopped_vms),
-        ("data is damaged", _damaged_data),
-        ("something cannot be deleted", _records),
-        ("something is left over", _files),
-    ):
+
+    def check(rule: str, pending: Callable[[World, Client], Iterator[str]]) -> None:
         world.trace("checking for:", rule)
         eventually(world, rule, partial(pending, world, client))
+
+    check("an operation never ends", _operations)
+    check("a VM never settles", _unsettled_vms)
+    check("a VM cannot start", _stopped_vms)
+    check("data is damaged", _damaged_data)
+    intact = _intact_vms(world)
+    for vm in world.state.vms.values():
+        world.count("intact VM" if vm in intact else "VM with a destroyed disk")
+    Progress(world).check()
+    check("something cannot be deleted", _records)
+    check("something is left over", _files)
 
 
 def _operations(world: World, client: Client) -> Iterator[str]:
@@ -109,6 +93,7 @@ def _operations(world: World, client: Client) -> Iterator[str]:
 
 def _intact_vms(world: World) -> list[VmRecord]:
     """Return the VMs, except those whose disks a fault or a request has destroyed."""
+    world.data.notice_repairs()
     state, destroyed = world.state, world.data.losses.destroyed
     return [
         vm
@@ -154,8 +139,9 @@ def _damaged_data(world: World, client: Client) -> Iterator[str]:
             continue
         paths = DiskPaths(state, volume.node, Layout(world[volume.node].data_dir))
         world.data.verify(name, volume.uuid, paths.layout(volume.location.pool).volume(volume.uuid))
-    if not world.has_damaged_store:
-        yield from (result.problem for result in client.verify_vm_backups() if result.problem)
+    for result in client.verify_vm_backups():
+        if result.problem and result.backup.id not in world.store_damage.backups:
+            yield result.problem
 
 
 def _records(world: World, client: Client) -> Iterator[str]:
@@ -182,12 +168,13 @@ def _records(world: World, client: Client) -> Iterator[str]:
 
 
 def _files(world: World, client: Client) -> Iterator[str]:
-    for node in world.hosts:  # Only its own node can tell at once that a lease's holder has died.
+    # Only its own node can tell at once that a lease's holder has died.
+    for node in world.hypervisors:
         backups = [backup.id for backup in client.vm_backups()]
         client.delete_vm_backups(backups, node=node, data_lost=True)
     for node, key in world.data.losses.kept_stagings:  # The manual leaves these to the operator.
         Staging(Layout(world[node].data_dir).vms, key).discard()
-    for entry in (entry for node in world.hosts for entry in client.trash(node=node)):
+    for entry in (entry for node in world.hypervisors for entry in client.trash(node=node)):
         if entry.state is not TrashState.REFUSED or world.state.history_gaps:
             client.purge_trash(entry.id, node=entry.node)
     layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))

@@ -46,7 +46,8 @@ class DrillsBlameOnlyDamage(Check):
         body = command.body
         if isinstance(body, AdvanceBackupOperation) and body.drill and not body.drill.passed:
             is_recorded = before.drills is not after.drills
-            if is_recorded and (body.drill.restore_ms or not self.world.has_damaged_store):
+            is_damaged = before.backup_operations[body.id].backup in self.world.store_damage.backups
+            if is_recorded and (body.drill.restore_ms or not is_damaged):
                 self.world.fail("a drill condemned a good backup", body.drill.message)
 
 
@@ -60,4 +61,18 @@ class ErrorsAreActionable(Check):
             self.world.fail("a request can never succeed", f"{method.name}: {error}")
 
 
-INVARIANTS = (NoSplitBrain, DrainedHostIsEmpty, DrillsBlameOnlyDamage, ErrorsAreActionable)
+class LevelAwaitsAllHosts(Check):
+    """A host of the previous version could not apply the commands of the new feature level."""
+
+    def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
+        if isinstance(command.body, c.ActivateLevel) and self.world.outdated:
+            self.world.fail("the feature level rises too early", ", ".join(self.world.outdated))
+
+
+INVARIANTS = (
+    NoSplitBrain,
+    DrainedHostIsEmpty,
+    DrillsBlameOnlyDamage,
+    ErrorsAreActionable,
+    LevelAwaitsAllHosts,
+)

@@ -44,10 +44,14 @@ class AcceptedLosses:
         self.backups: dict[str, Backup] = {}
         self.checkpoint_times: dict[str, float] = {}
         self.destroyed: set[str] = set()
+        self.restored_from: dict[str, str] = {}
+        """The backup of each VM's latest restore."""
+        self.restored_versions: dict[str, int] = {}
+        """The version that its latest restore has given to each disk."""
         self.kept_stagings: list[tuple[str, str]] = []
         """The node and ID of the replaced files of each live restore whose host was lost."""
         self.orphaned: set[str] = set()
-        """The UUIDs of the disks that a removed node was creating, or that no node could reach."""
+        """The disks that a removed node was creating or deleting, or that no node could reach."""
         self._requested_at: dict[object, float] = {}
         self._saved: dict[object, Saved] = {}
         self._reverts: dict[str, dict[str, Iterable[int]]] = {}
@@ -69,6 +73,8 @@ class AcceptedLosses:
         for key in after.old_disks.keys() - before.old_disks.keys():
             if vm := before.vms.get(after.old_disks[key].vm):
                 self._saved[key] = self._since(before, vm, self._now())
+        if isinstance(command.body, c.ImportVm) and command.body.vm.restoring:
+            self._restore(command.body)  # first, because a restored disk has never been blank
         for volume in after.volumes.values() if after.volumes is not before.volumes else ():
             if not self._versions.allowed(volume.uuid):
                 self._versions.allow(volume.uuid, self._first_versions(command, after, volume.name))
@@ -104,8 +110,6 @@ class AcceptedLosses:
 
     def _apply_request(self, body: c.Body, before: ClusterState, after: ClusterState) -> None:
         match body:
-            case c.ImportVm() if body.vm.restoring:
-                self._restore(body)
             case CancelLiveCopy() if before.vms[body.uuid].live_copy.is_takeover:
                 self.destroyed.update(disk_keys(after, after.vms[body.uuid]).values())
             case CancelLiveCopy() if before.vms[body.uuid].live_copy.replaced:
@@ -139,7 +143,10 @@ class AcceptedLosses:
         root, *volumes = self.backups[body.vm.restoring.backup].versions
         self._saved["replaced", body.vm.uuid] = {"": self._versions.allowed(body.vm.uuid)}
         self._versions.allow(body.vm.uuid, {root})
+        self.restored_from[body.vm.uuid] = body.vm.restoring.backup
+        self.restored_versions[body.vm.uuid] = root
         for volume, version in zip(body.volumes, volumes, strict=False):
+            self.restored_versions[volume.uuid] = version
             is_complete = len(body.volumes) == len(volumes)
             self._versions.allow(volume.uuid, {version} if is_complete else volumes)
 
@@ -173,7 +180,8 @@ class AcceptedLosses:
         """The VMs that survive the loss of their node continue from an old disk or a replica."""
         for vm in before.vms_on(node):
             is_cut_off = all(access_blocker(before, [vm.location.pool], n) for n in after.nodes)
-            if vm.uuid not in after.vms and (vm.report.state is VmState.CREATING or is_cut_off):
+            is_unfinished = vm.report.state is VmState.CREATING or vm.location.obsolete
+            if vm.uuid not in after.vms and (is_unfinished or is_cut_off):
                 self.orphaned.add(vm.uuid)
             if (moved := after.vms.get(vm.uuid)) is None or vm.location.is_shared:
                 continue

@@ -11,6 +11,7 @@ from blixard.model.operation import OperationKind
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.backup_operations import BeginBackupOperation
+from blixard.model.vm_recovery import ReturnToOldDisk
 from blixard.state.cluster import ClusterState
 from tests.system.sim.cluster.checks.base import Check
 
@@ -70,6 +71,8 @@ class TenantData(Check):
                     self.check_backup(caller, backup_id)
             case c.ImportVm(vm=vm) if vm.restoring and vm.uuid in before.vms and not caller:
                 self._give(vm.owner, backups[vm.restoring.backup].versions)
+            case ReturnToOldDisk(uuid=uuid, old_disk=old_disk) if not caller:
+                self._give(after.vms[uuid].owner, self.world.data.losses.versions_in(old_disk))
             case c.ChangeVm(uuid=uuid, backup_transfer=transfer) if transfer:
                 for backup in backups.values():
                     if backup.uuid == uuid and self._backup_owner(backup.id) == transfer.source:

@@ -105,5 +105,6 @@ def _is_feasible(actor: Actor, advice: str) -> bool:
         return False
     if restore := re.search(r"'blixard vm backup restore\S* (\S+)", advice):
         vm = state.vm(restore[1])
-        return bool(vm and stored_backups(actor, vm)) and not world.has_damaged_store
+        backups = {backup.id for backup in stored_backups(actor, vm)} if vm else set()
+        return bool(backups) and backups.isdisjoint(world.store_damage.backups)
     return bool(advised_commands(advice))

@@ -119,7 +119,8 @@ def drill(actor: Actor) -> None:
 def verify_backup(actor: Actor) -> None:
     backup = _backup(actor)
     for result in actor.admin.verify_vm_backups(backups=[backup.id]):
-        if result.problem and not actor.world.has_damaged_store and backup.manifest.exists():
+        is_damaged = backup.id in actor.world.store_damage.backups
+        if result.problem and not is_damaged and backup.manifest.exists():
             actor.world.fail("a good backup counts as damaged", f"{backup.id}: {result.problem}")
 
 

@@ -19,7 +19,7 @@ from tests.support.simulation.host import SimulatedHost
 from tests.support.simulation.storage import RAFT_LOG
 from tests.system.lab.sequences.model import LOCAL_POOL, SHARED_POOL
 from tests.system.sim.cluster.actor import Actor, listed_in, require, step
-from tests.system.sim.cluster.checks.ending import eventually
+from tests.system.sim.cluster.checks.waiting import eventually
 from tests.system.sim.cluster.world import STORE
 
 _OUTAGE_SECONDS = (0.5, 3, 30, 65)
@@ -45,7 +45,7 @@ def _busy_hosts(actor: Actor, work: Collection[Activity | OperationKind]) -> set
 
 @contextmanager
 def victim(actor: Actor, fault: str, *, is_only_fault: bool = False) -> Iterator[SimulatedHost]:
-    """Choose a host, preferably a busy one. A second victim, which ends the quorum, is rare.
+    """Choose a host, preferably a busy one. A second victim, which can end the quorum, is rare.
 
     The fault waits for one of a few kinds of work, because it would seldom meet short or rare work.
     """
@@ -55,6 +55,8 @@ def victim(actor: Actor, fault: str, *, is_only_fault: bool = False) -> Iterator
     actor.wait_for(awaited, _WAIT_SECONDS)
     require((may_be_second or not faulty) and (awaited() or actor.chance(0.3)))
     preferred = awaited() or _busy_hosts(actor, _WORK) or {actor.vm().node}
+    if actor.chance(0.15):  # A witness is never busy.
+        preferred = set(actor.world.hosts)
     host = actor.host(lambda host: host.name in preferred and host.name not in faulty)
     actor.did(f"{host.name} {fault}")
     with listed_in(faulty, host.name):
@@ -62,7 +64,7 @@ def victim(actor: Actor, fault: str, *, is_only_fault: bool = False) -> Iterator
     actor.did(f"repaired at {actor.world.elapsed:.3f} s")
 
 
-def _interrupt(actor: Actor, host: SimulatedHost) -> None:
+def interrupt(actor: Actor, host: SimulatedHost) -> None:
     """Stop the daemon at one of its next awaits."""
     threads.wait(host.process.pause_after(1 + int(actor.random.random() ** 3 * 500)))
 
@@ -76,7 +78,7 @@ def wait(actor: Actor) -> None:
 @step(0.6)
 def kill_daemon(actor: Actor) -> None:
     with victim(actor, "is killed") as host:
-        _interrupt(actor, host)
+        interrupt(actor, host)
         host.kill()
         actor.keep_fault(*(0.1, 1, 3) * 3, 60)
         threads.run(host.start())
@@ -91,7 +93,7 @@ def restart_daemon(actor: Actor) -> None:
 @step(0.1)
 def pause_daemon(actor: Actor) -> None:
     with victim(actor, "hangs") as host:
-        _interrupt(actor, host)
+        interrupt(actor, host)
         actor.keep_fault(*_OUTAGE_SECONDS)
         host.process.resume()
 
@@ -99,7 +101,7 @@ def pause_daemon(actor: Actor) -> None:
 @step(0.4, essential=True)
 def cut_power(actor: Actor) -> None:
     with victim(actor, "loses power") as host:
-        _interrupt(actor, host)
+        interrupt(actor, host)
         host.cut_power()
         actor.keep_fault(5, 35, 35, 65)
         threads.run(host.start())
@@ -195,11 +197,8 @@ def hang_raft_log(actor: Actor) -> None:
 
 @step(0.25)
 def damage_chunk(actor: Actor) -> None:
-    require(packs := sorted((actor.world.root / STORE).glob("packs/*/*")))
-    data = bytearray((pack := actor.random.choice(packs)).read_bytes())
-    data[actor.random.randrange(len(data) // 2)] ^= 1
-    pack.write_bytes(data)
-    actor.world.has_damaged_store = True
+    require(packs := actor.world.store_damage.read_packs())
+    actor.world.store_damage.flip_bit(pack := actor.random.choice(packs), actor.random)
     actor.did(f"a bit flips in pack {pack.name}")
 
 

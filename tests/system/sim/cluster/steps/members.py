@@ -8,13 +8,12 @@ from functools import partial
 from pathlib import Path
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.members import MemberRole
 from blixard.reconcile.deletion import entries
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
 from tests.system.lab.sequences.model import LOCAL_POOL
 from tests.system.sim.cluster.actor import Actor, listed_in, step
-from tests.system.sim.cluster.checks.ending import eventually
+from tests.system.sim.cluster.checks.waiting import eventually
 from tests.system.sim.cluster.steps.faults import victim
 
 
@@ -24,6 +23,7 @@ def replace_host(actor: Actor) -> None:
     world = actor.world
     with victim(actor, "is lost", is_only_fault=True) as host, listed_in(world.exclusive, actor):
         host.cut_power()
+        world.outdated[:] = [name for name in world.outdated if name != host.name]
         actor.keep_fault(5, 25)
         eventually(world, "a node cannot be removed", partial(_remove, actor, host))
         if _is_member(actor, host):
@@ -34,7 +34,7 @@ def replace_host(actor: Actor) -> None:
         for directory in (host.data_dir, *world.root.glob(f"{LOCAL_POOL}/*-{host.name}")):
             shutil.rmtree(directory)
         join_again(actor, host)
-        eventually(world, "a new node gets no vote", partial(_non_voters, actor))
+        eventually(world, "a new node gets no vote", partial(missing_voters, actor))
 
 
 def join_again(actor: Actor, host: SimulatedHost) -> None:
@@ -73,10 +73,11 @@ def _remove(actor: Actor, host: SimulatedHost) -> Iterator[str]:
 
 
 def _join(actor: Actor, host: SimulatedHost) -> Iterator[str]:
-    token, _ = actor.admin.create_enrolment(role=MemberRole.VOTER)
+    token, _ = actor.admin.create_enrolment(role=actor.world.roles[host.name])
     actor.world.client_of(host).enter_cluster([actor.entry.daemon.addresses["https"]], token)
     yield from ()
 
 
-def _non_voters(actor: Actor) -> Iterator[str]:
-    yield from actor.world.hosts.keys() - {m.name for m in actor.admin.members().members if m.votes}
+def missing_voters(actor: Actor) -> Iterator[str]:
+    """Yield the hosts that should vote, but do not."""
+    yield from {*actor.world.voters} - {m.name for m in actor.admin.members().members if m.votes}

@@ -110,6 +110,12 @@ def control_ha(actor: Actor) -> None:
         actor.admin.end_failover_wait()
 
 
+@step(0.1, "SetHaArmed")
+def arm_ha(actor: Actor) -> None:
+    require(actor.state.ha_disarmed)
+    actor.admin.set_ha_armed(True)
+
+
 @step(0.5, "AcquireMaintenanceLock", "RenewMaintenanceLock", "ReleaseMaintenanceLock")
 def use_maintenance_lock(actor: Actor) -> None:
     admin = actor.admin

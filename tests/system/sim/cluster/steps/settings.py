@@ -70,8 +70,8 @@ def pause_cleanup(actor: Actor) -> None:
 
 @step(0.05, "SetMemberRole")
 def demote_voter(actor: Actor) -> None:
-    require(not actor.world.faulty and len(actor.state.voters()) == len(actor.world.hosts))
-    set_role = partial(actor.admin.set_member_role, name := actor.host().name)
+    require(not actor.world.faulty and len(actor.state.voters()) == len(actor.world.voters))
+    set_role = partial(actor.admin.set_member_role, name := actor.pick(actor.world.voters))
     demote, promote = (partial(set_role, role) for role in (MemberRole.LEARNER, MemberRole.VOTER))
     with listed_in(actor.world.faulty, name):
         _temporarily(actor, demote, promote)

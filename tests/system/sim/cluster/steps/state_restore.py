@@ -12,6 +12,7 @@ from blixard.daemon.joining.rejoin import rejoin
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, VmState
+from blixard.reconcile.recovery.catch_up_loop import RECHECK_SECONDS
 from blixard.state.activities.kinds import Activity
 from blixard.state.activities.vm_activities import activities
 from blixard.state.catch_up_status import awaited_nodes
@@ -21,20 +22,20 @@ from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
 from tests.system.sim.cluster.actor import Actor, listed_in, require, step
 from tests.system.sim.cluster.checks.catch_up import CatchUpCheck
-from tests.system.sim.cluster.checks.ending import eventually
-from tests.system.sim.cluster.steps.members import join_again
+from tests.system.sim.cluster.checks.waiting import eventually
+from tests.system.sim.cluster.steps.members import join_again, missing_voters
 from tests.system.sim.cluster.world import TENANTS
 
 _BACKUP = "cluster.state"
 
 
-@step(0.5, essential=True)
+@step(1.5, essential=True)
 def back_up_state(actor: Actor) -> None:
     actor.admin.backup_state(actor.world.root / _BACKUP, overwrite=True)
     actor.did("backs up the state")
 
 
-@step(0.5, essential=True)
+@step(1, essential=True)
 def restore_state(actor: Actor) -> None:
     """The hosts return in a random order. Faults of the storage and the hypervisor continue."""
     world = actor.world
@@ -45,15 +46,27 @@ def restore_state(actor: Actor) -> None:
     actor.did("all hosts lose their logs")
     with listed_in(world.faulty, "all"), listed_in(world.exclusive, actor):
         threads.wait(actor.host().process.pause_after(1 + int(actor.random.random() ** 3 * 500)))
-        first, *others = hosts = actor.random.sample(list(world.hosts.values()), len(world.hosts))
+        # Only a voter that is not a witness has the cluster's keys.
+        first = world[actor.pick({*world.voters} & {*world.hypervisors})]
+        hosts = actor.random.sample(list(world.hosts.values()), len(world.hosts))
         for each in hosts:
             each.kill()
+        world.outdated.clear()  # A sole member activates its own level, which the others then need.
         check, actor.entry = CatchUpCheck(world), first
-        with listed_in(world.checks, check), listed_in(world.recovering, actor):
-            _restore(actor, first, others)
+        with (
+            listed_in(world.checks, check),
+            listed_in(world.recovering, actor),
+            listed_in(world.watchers, check.excuse_fenced_guests),
+        ):
+            threads.sleep(actor.pick((0, 35)))  # After 30 s, the guards fence the armed guests.
+            _restore(actor, first, [host for host in hosts if host is not first])
             eventually(world, "the catch-up never ends", partial(_catching_up, actor))
+            # A node judges its data again after the other nodes have added their records.
+            undecided = partial(_undecided, actor)
+            eventually(world, "a recovery needs a decision", undecided, 2 * RECHECK_SECONDS)
             check.verify()
             eventually(world, "a recovery cannot be finished", partial(_finish, actor, check))
+    world.count("state restore")
 
 
 def _is_moment(actor: Actor, work: list[Activity]) -> bool:
@@ -72,7 +85,8 @@ def _restore(actor: Actor, first: SimulatedHost, others: list[SimulatedHost]) ->
     actor.did(f"restores the state on {first.name}")
     world.begin_log(restore_log(first, world.root / _BACKUP))
     threads.run(first.start())
-    for host in others:
+    # The cluster accepts a witness only after the other voters.
+    for host in sorted(others, key=lambda host: host.name not in world.hypervisors):
         threads.sleep(actor.random.choice((0, 0, 3)))
         if actor.chance(0.2):  # The host first runs an empty cluster.
             forget_cluster(host)
@@ -84,7 +98,7 @@ def _restore(actor: Actor, first: SimulatedHost, others: list[SimulatedHost]) ->
 
 
 def _rejoin(actor: Actor, host: SimulatedHost) -> Iterator[str]:
-    token, _ = actor.admin.create_enrolment()
+    token, _ = actor.admin.create_enrolment(role=actor.world.roles[host.name])
     threads.run(rejoin(host.load_settings(), [actor.entry.daemon.addresses["https"]], token))
     yield from ()
 
@@ -92,7 +106,11 @@ def _rejoin(actor: Actor, host: SimulatedHost) -> Iterator[str]:
 def _catching_up(actor: Actor) -> Iterator[str]:
     yield from awaited_nodes(actor.state)
     yield from actor.admin.recovery_plan().awaited_pools
-    yield from actor.world.hosts.keys() - {m.name for m in actor.admin.members().members if m.votes}
+    yield from missing_voters(actor)
+
+
+def _undecided(actor: Actor) -> Iterator[str]:
+    return (data.reason for data in actor.state.catch_up.undecided)
 
 
 def _finish(actor: Actor, check: CatchUpCheck) -> Iterator[str]:

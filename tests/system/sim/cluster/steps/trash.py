@@ -12,7 +12,7 @@ from tests.system.sim.cluster.actor import Actor, step
 @step(0.3)
 def abandon_restore(actor: Actor) -> None:
     """Leave the complete files of a restore that has no record, and is due for the cleanup."""
-    node = actor.pick(name for name in actor.world.hosts if name not in actor.world.faulty)
+    node = actor.pick(name for name in actor.world.hypervisors if name not in actor.world.faulty)
     staging = Staging(Layout(actor.world[node].data_dir).vms, f"{actor.random.getrandbits(32):x}")
     staging.create()
     staging.files.disk.write_bytes(b"abandoned")

@@ -19,11 +19,11 @@ def has_room(actor: Actor) -> bool:
 
 
 @step(8, "CreateVm", essential=True)
-def create(actor: Actor) -> None:
+def create(actor: Actor, *, needs_ha: bool = False) -> None:
     require(len(actor.state.vms) < VMS_MAX - 1)
     pool = actor.random.choice(("", "", "", LOCAL_POOL, SHARED_POOL))
-    copies = 0 if pool == SHARED_POOL else actor.random.choice((0, 1, 1))
-    has_ha = (copies or pool == SHARED_POOL) and actor.chance(0.5)
+    copies = 0 if pool == SHARED_POOL else actor.random.choice((int(needs_ha), 1, 1))
+    has_ha = (copies or pool == SHARED_POOL) and (needs_ha or actor.chance(0.5))
     spec = VmSpec(
         name=actor.new_name("v"),
         image="tiny:1",
@@ -36,6 +36,11 @@ def create(actor: Actor) -> None:
         **({"ha": HaMode.RESTART} if has_ha else {}),
     )
     actor.tenant(actor.pick(TENANTS)).create_vm(spec, power=Power.RUNNING)
+
+
+@step(1, "CreateVm")
+def create_with_ha(actor: Actor) -> None:
+    create(actor, needs_ha=True)
 
 
 @step(25, essential=True)
