@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from collections import Counter
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,6 +14,23 @@ import pytest
 from blixard.schema.methods import METHODS, Effect
 from tests.system.sim.cluster import plan
 from tests.system.sim.cluster.catalogue import KINDS, WITHOUT_STEP
+from tests.system.sim.cluster.variants import MIXES, SHAPES, variant_of
+
+MINIMUM_OUTCOMES = Counter(
+    {
+        "automatic failover": 12,
+        "manual failover": 8,
+        "return to an old disk": 8,
+        "migrate_vm completed": 30,
+        "drain_node completed": 3,
+        "scheduled backup_vm completed": 10,
+        "restore_vm completed": 25,
+        "state restore": 10,
+        "new feature level": 2,
+        "three months of age": 2,
+    }
+)
+"""At most a third of what 24 seeds usually reach before their faults end."""
 
 
 def simulate(options: str, *, fails: bool = False) -> str:
@@ -24,6 +43,11 @@ def simulate(options: str, *, fails: bool = False) -> str:
 
 def digests(output: str) -> list[str]:
     return re.findall(r"digest (\w+)", output)
+
+
+def outcomes_with_faults(output: str) -> Counter[str]:
+    rows = re.findall(r"(?m)^(.+?) +(\d+) +\d+$", output.partition("\noutcome ")[2])
+    return Counter({outcome: int(count) for outcome, count in rows})
 
 
 def test_each_changing_rpc_has_a_step_or_a_reason() -> None:
@@ -44,16 +68,46 @@ def test_shrinking_keeps_only_the_steps_that_the_failure_needs() -> None:
     assert plan.shrink(steps, failing_part, tries=0) == steps
 
 
+def test_consecutive_seeds_reach_each_variant() -> None:
+    assert {*map(variant_of, range(60))} == {*product(SHAPES, MIXES, (False, True))}
+    assert set().union(*MIXES.values()) <= KINDS.keys()
+
+
 @pytest.mark.slow
-def test_fixed_seeds_pass() -> None:
-    assert "3 of 3 seeds passed" in simulate("--seeds 3 --steps 60 --shrink 0")
+@pytest.mark.parametrize(
+    ("options", "outcomes"),
+    [
+        ("--seed 4 --seeds 4", ("automatic failover", "migrate_vm completed", "new feature level")),
+        ("--seed 8 --seeds 4 --state-restores", ("state restore", "backup_vm completed")),
+    ],
+    ids=["faults", "state_restores"],
+)
+def test_fixed_seeds_pass(options: str, outcomes: tuple[str, ...]) -> None:
+    """Four consecutive seeds have each shape and each mix."""
+    counts = outcomes_with_faults(simulate(f"{options} --steps 150 --shrink 0"))
+    assert all(counts[outcome] for outcome in outcomes), counts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "rule"),
+    [
+        ("failing_migrations", "a migration does not succeed"),
+        ("idle_schedules", "a schedule takes no backup"),
+        ("no_failovers", "a VM does not fail over"),
+    ],
+)
+def test_cluster_that_makes_no_progress_fails(bug: str, rule: str) -> None:
+    assert rule in simulate(f"--plant {bug} --steps 0 --shrink 0", fails=True)
 
 
 @pytest.mark.long
 def test_failure_prints_steps_that_replay_it_exactly(tmp_path: Path) -> None:
     bug = "--plant stale_replica"
     output = simulate(f"{bug} --seeds 9 --shrink 2 --only write=2 migrate", fails=True)
-    found = re.search(r"(?s)(--seed \d+) --replay FILE\n(.*# a write is lost, .*?)\n\n", output)
+    found = re.search(
+        r"(?s)(--seed \d+ --shape \w+) --replay FILE\n(.*# a write is lost, .*?)\n\n", output
+    )
     assert found, output
     (tmp_path / "steps").write_text(found[2])
     replay = simulate(f"{bug} {found[1]} --replay {tmp_path}/steps --shrink 0", fails=True)
@@ -88,12 +142,16 @@ def test_failure_prints_steps_that_replay_it_exactly(tmp_path: Path) -> None:
     ],
 )
 def test_planted_bug_is_found(bug: str, kinds: str, rule: str) -> None:
-    output = simulate(f"--plant {bug} --seeds 20 --steps 100 --shrink 0 --only {kinds}", fails=True)
+    options = "--seeds 20 --shape three --steps 100 --shrink 0"
+    output = simulate(f"--plant {bug} {options} --only {kinds}", fails=True)
     assert re.search(rule, output), output
 
 
 @pytest.mark.long
 def test_fresh_seeds_pass_and_repeat_exactly(request: pytest.FixtureRequest) -> None:
     first = request.config.getoption("--seed") or 1
-    together = digests(simulate(f"--seed {first} --seeds 5 --shrink 0"))
-    assert digests(simulate(f"--seed {first + 4} --shrink 0")) == together[-1:]
+    plain = simulate(f"--seed {first} --seeds 12 --shrink 0")
+    restored = simulate(f"--seed {first + 12} --seeds 12 --state-restores --shrink 0")
+    assert outcomes_with_faults(plain) + outcomes_with_faults(restored) >= MINIMUM_OUTCOMES
+    repeated = simulate(f"--seed {first + 23} --state-restores --shrink 0")
+    assert digests(repeated) == digests(restored)[-1:]

@@ -47,6 +47,8 @@ class CatchUpCheck(Check):
                     world.data.versions.allow_previous(key)
 
     def on_command(self, command: Command, before: ClusterState, after: ClusterState) -> None:
+        for vm in after.vms.values():  # A restore that continues deletes the replaced volumes.
+            self._replaced.difference_update(vm.restoring.volumes if vm.restoring else ())
         deleted = recorded_disks(after).keys() - self._kept - self._replaced
         self.world.data.losses.destroyed.update(deleted)
 
