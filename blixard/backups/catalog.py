@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Sequence
+from contextlib import ExitStack
 from functools import partial
 from typing import NamedTuple
 
@@ -21,7 +22,7 @@ from blixard.backups.cache import CacheKey
 from blixard.backups.findings import add_finding, read_findings, remove_orphaned_findings
 from blixard.backups.manifest import BackupLabel, from_stored, label_of, read_label, to_stored
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.pins import pinned_ids
+from blixard.backups.pins import announcing_deletion, pinned_error, pinned_ids
 from blixard.backups.pruning import PruneResult
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.stores import BackupStores
@@ -177,24 +178,47 @@ async def pinned_backups(stores: BackupStores, store: str) -> set[str]:
 
 
 async def delete_backups(
-    stores: BackupStores, backups: Sequence[VmBackup], *, store: str
+    stores: BackupStores,
+    backups: Sequence[VmBackup],
+    *,
+    store: str,
+    ignored_pins: Collection[str] = (),
 ) -> PruneResult:
     """Delete backups and free unreferenced chunks.
 
     :raises BlixardError: if the store fails.
     """
-    manifest_bytes = await delete_manifests(stores, backups, store=store)
+    manifest_bytes = await delete_manifests(stores, backups, store=store, ignored_pins=ignored_pins)
     freed = await stores.prune(store)
     return freed._replace(freed_bytes=freed.freed_bytes + manifest_bytes)
 
 
-async def delete_manifests(stores: BackupStores, backups: Sequence[VmBackup], *, store: str) -> int:
+async def delete_manifests(
+    stores: BackupStores,
+    backups: Sequence[VmBackup],
+    *,
+    store: str,
+    ignored_pins: Collection[str] = (),
+) -> int:
     """Delete backups, but leave their chunks to a later pruning. Return the bytes freed.
 
-    :raises BlixardError: if the store fails.
+    :param ignored_pins: the IDs of the backups to delete even if they are pinned.
+    :raises BlixardError: if the store fails, or if a live restore has just pinned a backup.
     """
+    labels = list(map(label_of, backups))
+
+    def delete_unless_pinned(opened: OpenStore) -> int:
+        with ExitStack() as stack:
+            for label in labels:
+                opened.heartbeat_or_abort()
+                stack.enter_context(announcing_deletion(opened.directory, label))
+            pinned = pinned_ids(opened.directory).difference(ignored_pins)
+            if in_use := pinned.intersection(label.id for label in labels):
+                raise pinned_error(min(in_use))
+            return _delete_manifests(opened, labels)
+
     async with stores.open_store(store) as handle:
-        return await handle.run(partial(_delete_manifests, labels=list(map(label_of, backups))))
+        return await handle.run(delete_unless_pinned)
 
 
 def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) -> BackupListing:

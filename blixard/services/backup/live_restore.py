@@ -54,6 +54,7 @@ class LiveRestore:
         await steps.before_commit()
         is_pinned = await handle.run(lambda store: pins.pin(store.directory, label, start.id))
         try:
+            await handle.run(lambda store: pins.check_no_deletion(store.directory, label))
             await read_manifest(handle, plan.backup)  # A deletion may have preceded the pin.
             memo = plan.backup.id.encode()
             outcome = await start.commit(self._decide, boot_state=boot_state, memo=memo)

@@ -16,9 +16,10 @@ from blixard.backups.catalog import (
     pinned_backups,
 )
 from blixard.backups.manifest import label_of
+from blixard.backups.pins import pinned_error
 from blixard.backups.verifying import Verifier
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups
 from blixard.model.replicated.commands import ENCRYPTED_BACKUPS_LEVEL
 from blixard.model.restore_pause import INCARNATIONS_LEVEL, RaiseIncarnation
@@ -162,8 +163,9 @@ async def delete_vm_backups(
     # because the first call deleted them. For a retry, `commit` returns the first call's outcome.
     # If the call is not a retry, `commit` authorizes it.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
-    if listing.backups and not request.data_lost:
-        await _check_not_pinned(ctx, store, listing.backups)
+    pinned = await pinned_backups(ctx.node_ctx.backups, store) if backups else set()
+    if not request.data_lost and (in_use := pinned & {backup.id for backup in listing.backups}):
+        raise pinned_error(min(in_use))
     await check_backup_deletion(ctx.node_ctx, store, listing.backups, data_lost=request.data_lost)
     released = await release_locked(
         ctx.node_ctx,
@@ -178,7 +180,10 @@ async def delete_vm_backups(
     outcome = await ctx.commit(lambda state: decision)
     deleted = () if outcome is None else tuple(outcome.memo.decode().split())
     freed = await delete_backups(
-        ctx.node_ctx.backups, [b for b in backups if b.id in deleted], store=store
+        ctx.node_ctx.backups,
+        [b for b in backups if b.id in deleted],
+        store=store,
+        ignored_pins=pinned,
     )
     # `freed.blocker` says why some space could not be freed, and may name another tenant's backup.
     # Hide that text from callers that are limited to certain tenants.
@@ -220,17 +225,6 @@ async def init_vm_backup_store(
         await ctx.commit_preliminary(RaiseIncarnation(above=newer))
         changed = True
     return r.InitVmBackupStoreReply(store=await stores.describe(name), changed=changed)
-
-
-async def _check_not_pinned(ctx: CallContext, store: str, backups: Collection[VmBackup]) -> None:
-    if pinned := await pinned_backups(ctx.node_ctx.backups, store) & {b.id for b in backups}:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"a live restore is reading backup {min(pinned)}: wait until it finishes. If no "
-            "cluster is running that restore any more, delete the backup with --data-lost",
-            field="backups",
-            reason=Reason.LIVE_COPY,
-        )
 
 
 def _audit_backup_decision(backup: VmBackup, _state: ClusterState) -> Decision:

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import pytest
 
+from blixard.backups import catalog
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.live_disks import overlay_path
+from blixard.model.errors import BlixardError
 from blixard.reconcile.live_copy.source import CopyJob
+from blixard.services.backup import service
 from blixard.services.backup.live_source import BackupSource
 from tests.support.clusters.operated import OperatedCluster
+from tests.support.simulation import threads
+from tests.support.simulation.cluster import SimulatedCluster
 
 
 @pytest.fixture
@@ -89,3 +95,42 @@ async def test_a_clone_and_a_drain_wait_for_the_base_image(
     may_copy.set()
     await cluster.until(lambda: not cluster.state.vms_on("node2"))
     assert cluster.read("web") == cluster.read("copy") == data
+
+
+async def test_a_deletion_yields_to_a_restore_that_has_begun_since_its_checks(
+    cluster: OperatedCluster, may_copy: asyncio.Event, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def restore_and_delete(*arguments: Any, **options: Any) -> object:
+        await cluster.client.restore_vm("web", new_name="new", live=True)
+        return await catalog.delete_backups(*arguments, **options)
+
+    data = await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    (backup,) = await cluster.client.vm_backups()
+    monkeypatch.setattr(service, "delete_backups", restore_and_delete)
+    with pytest.raises(BlixardError, match="a live restore is reading"):
+        await cluster.client.delete_vm_backups([backup.id])
+    may_copy.set()
+    await cluster.until(lambda: not cluster.vm("new").live_copy)
+    assert cluster.read("new") == data
+    assert not list(cluster.root.glob("nas/work/deleting-*"))
+
+
+async def test_a_restore_yields_to_a_deletion_that_has_read_the_pins(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not isinstance(cluster, SimulatedCluster):
+        pytest.skip("the test blocks a simulated thread")
+
+    def restore_and_delete(*arguments: Any) -> int:
+        outputs.append(threads.run(cluster.run(restore, node="node2", code=None)))
+        return delete(*arguments)
+
+    await cluster.add_hosts("node2")
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    restore = "vm backup restore web --name new --live --node node2"
+    delete, outputs = catalog._delete_manifests, list[str]()
+    monkeypatch.setattr(catalog, "_delete_manifests", restore_and_delete)
+    await cluster.client.delete_vm_backups([b.id for b in await cluster.client.vm_backups()])
+    assert "is being deleted" in outputs[0] and not cluster.state.vm("new")
