@@ -62,6 +62,7 @@ def follow_error_advice(actor: Actor) -> None:
 
 def _require_quorum(actor: Actor) -> None:
     require(len(actor.world.faulty) < 2 and actor.entry.name not in actor.world.faulty)
+    require(actor.entry.name in actor.world.hypervisors)  # A witness refuses to store data.
 
 
 def _follow(actor: Actor, advice: str, current_advice: Callable[[], str]) -> None:
