@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from blixard.config.settings import Settings
 from blixard.daemon.host.hypervisor import configured_networks
-from blixard.guard.decision import ProcessState
+from blixard.guard.decision import ProcessState, forbidden_guests
 from blixard.guard.messages import Instructions, Status
 from blixard.guard.processes import GuestProcess
 from blixard.guard.service import CHECK_SECONDS, Guard
@@ -111,6 +111,10 @@ class GuardService:
         instructions = self._guard.instructions
         return uuid in instructions.guarded and instructions.deadline <= self._loop.now
 
+    def forbids(self, uuid: str) -> bool:
+        """Return whether libvirt's hook, which reads the instructions, would refuse a start."""
+        return uuid in forbidden_guests(self._instructions or Instructions(), self._loop.now)
+
     def read_instructions(self) -> Instructions:
         if self._instructions is None:
             raise FileNotFoundError
@@ -160,6 +164,8 @@ class Hypervisor(FakeBackend):
         return await super().send(uuid, layout, sockets, **options)
 
     async def _start(self, uuid: str) -> None:
+        if self._host.guard and self._host.guard.forbids(uuid):
+            raise BlixardError(Code.FAILED_PRECONDITION, "the hook has refused a fenced guest")
         with file_errors("opening the root disk"):
             guest_path(self._require_record(uuid).domain.overlay.path).stat()
         await super()._start(uuid)
