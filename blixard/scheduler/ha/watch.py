@@ -79,6 +79,8 @@ def observe(
     sightings = {}
     for node, lease in state.leases.items():
         old = watch.sightings.get(node)
+        if old is not None and lease.renewal < old.renewal:
+            old = None  # The node was removed and has joined again, so its renewals count anew.
         if old is not None and old.renewal == lease.renewal and not after_outage:
             sightings[node] = old
             continue

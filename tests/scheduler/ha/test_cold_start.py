@@ -11,6 +11,7 @@ from blixard.model.replicated import ha
 from blixard.scheduler.ha.expiry import plan_bmc_queries
 from blixard.scheduler.ha.failover import plan_failovers
 from blixard.scheduler.ha.grace import plan_outage_notes
+from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.scheduler.placement.filters import constraint_objections
 from blixard.services.views.ha import vm_ha
 from blixard.state.ha import leases
@@ -64,6 +65,17 @@ def test_failover_begins_when_the_status_says(
     shown = status(cluster, name)
     assert shown.failover_seconds == seconds + 2
     assert shown.wait_seconds == cluster.seconds_until_failover(name) == seconds - 30
+
+
+def test_node_that_joins_again_is_not_missing_since_an_earlier_outage() -> None:
+    cluster, watch = HaCluster(), LeaseWatch()
+    for now_ms, (renewal, is_missing) in enumerate([(500, True), (502, False), (1, False)]):
+        lease = ha.LeaseRecord(node="n1", renewal=renewal)
+        state = replace(cluster.state, leases=cluster.state.leases.insert("n1", lease))
+        watch = observe(
+            watch, state, now_ms, has_leader=True, is_leader=True, timings=cluster.timings
+        )
+        assert watch.is_missing_since_outage("n1") == is_missing
 
 
 def test_host_that_returns_keeps_its_vm_and_gets_a_new_wait() -> None:
