@@ -26,9 +26,19 @@ CHECK_SECONDS = 30.0
 
 
 def list_entries(gate: DeletionGate) -> tuple[TrashEntry, ...]:
-    """Return the entries, oldest first. Reads only memory."""
+    """Return the entries, oldest first. Reads only memory.
+
+    A refusal whose records have changed is omitted: no command accepts that entry, and the next
+    check drops it.
+    """
+    state, node = gate.ports.state(), gate.ports.node
     entries = sorted(gate.trash.entries.values(), key=lambda entry: (entry.since_ms, entry.id))
-    return tuple(entry.view(gate.ports.node) for entry in entries)
+    return tuple(
+        entry.view(node)
+        for entry in entries
+        if entry.state is not TrashState.REFUSED
+        or entry.records == record_summary(state, node, entry.data)
+    )
 
 
 def _is_outdated(gate: DeletionGate, entry: Entry) -> bool:

@@ -51,6 +51,20 @@ async def test_replica_without_a_record_stays(cluster: OperatedCluster, refusal:
     assert Path(trashed, "index").exists() and not replica.exists()
 
 
+async def test_refusal_is_not_listed_once_its_records_have_changed(
+    cluster: OperatedCluster,
+) -> None:
+    replica = await stray_replica(cluster, is_described=False)
+    await cluster.bring_back("node2")
+    await only_entry(cluster, "node2")
+    shutil.rmtree(replica)  # Otherwise the next cleanup would replace the entry.
+    await cluster.client.set_vm_retention(3600)
+    await cluster.run("vm delete db --force")
+    await cluster.until(lambda: cluster["node2"].context.state.deleted_vms)
+    assert not await cluster.client.trash(node="node2")
+    assert cluster["node2"].context.gate.trash.entries
+
+
 async def test_newer_replica_is_not_overwritten(cluster: OperatedCluster) -> None:
     await cluster.add_hosts("node2")
     await cluster.add_vm("db")
