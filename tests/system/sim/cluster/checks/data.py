@@ -54,7 +54,9 @@ class DataCheck(Check):
         if vm.clone_of and vm.report.state is VmState.FAILED and vm.uuid not in self._failed_clones:
             self._failed_clones.add(vm.uuid)
             source = state.vms.get(vm.clone_of)
-            if self.world.storage.full or source is None or source.node != vm.node:
+            self.notice_repairs()
+            is_lost = source is None or source.uuid in self.losses.destroyed
+            if self.world.storage.full or is_lost or source.node != vm.node:
                 self.losses.destroyed.update(disk_keys(state, vm).values())
 
     def notice_repairs(self) -> None:
@@ -63,8 +65,9 @@ class DataCheck(Check):
         for vm in state.vms.values():
             if vm.live_copy or vm.restoring or vm.recovering or vm.clone_of or vm.deleting:
                 continue
+            if destroyed.isdisjoint((keys := disk_keys(state, vm)).values()):
+                continue
             paths = DiskPaths(state, vm.node, Layout(self.world[vm.node].data_dir)).disks(vm)
-            keys = disk_keys(state, vm)
             destroyed.difference_update(keys[name] for name in paths if paths[name].exists())
 
     def on_guest_running(self, host: SimulatedHost, record: DomainRecord) -> None:
