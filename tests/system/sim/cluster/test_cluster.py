@@ -30,7 +30,7 @@ MINIMUM_OUTCOMES = Counter(
         "three months of age": 2,
     }
 )
-"""At most a third of what 24 seeds usually reach before their faults end."""
+"""About a third of what 24 seeds usually reach before their faults end."""
 
 
 def simulate(options: str, *, fails: bool = False) -> str:

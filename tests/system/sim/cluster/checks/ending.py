@@ -19,6 +19,7 @@ from blixard.model.trash import TrashState
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
+from tests.support.simulation import threads
 from tests.system.lab.sequences.model import SHARED_POOL
 from tests.system.sim.cluster.checks.losses import disk_keys
 from tests.system.sim.cluster.checks.progress import Progress
@@ -26,6 +27,8 @@ from tests.system.sim.cluster.checks.waiting import PATIENCE_SECONDS, eventually
 from tests.system.sim.cluster.world import STORE, World
 
 _STALL_SECONDS = 200
+_NOTICE_SECONDS = 60
+"""The time in which the periodic probes of nodes, pools and disks notice a repair."""
 
 
 def wait_for_steps(world: World, steps: Sequence[object]) -> None:
@@ -56,7 +59,7 @@ def _cancel_damaged_copies(world: World, client: Client) -> None:
 
 def check_ending(world: World) -> None:
     """Check a cluster whose faults and steps have ended."""
-    client = world.client_of(world["node1"])
+    client, noticed_at = world.client_of(world["node1"]), world.elapsed + _NOTICE_SECONDS
 
     def check(rule: str, pending: Callable[[World, Client], Iterator[str]]) -> None:
         world.trace("checking for:", rule)
@@ -69,6 +72,7 @@ def check_ending(world: World) -> None:
     intact = _intact_vms(world)
     for vm in world.state.vms.values():
         world.count("intact VM" if vm in intact else "VM with a destroyed disk")
+    threads.sleep(max(noticed_at - world.elapsed, 0))
     Progress(world).check()
     check("something cannot be deleted", _records)
     check("something is left over", _files)
