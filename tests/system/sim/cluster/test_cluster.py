@@ -151,6 +151,7 @@ def test_planted_bug_is_found(bug: str, kinds: str, rule: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1800)
 def test_fresh_seeds_pass_and_repeat_exactly(request: pytest.FixtureRequest) -> None:
     first = request.config.getoption("--seed") or 1
     plain = simulate(f"--seed {first} --seeds 12 --shrink 0")
