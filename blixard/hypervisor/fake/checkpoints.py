@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Overlay
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, Extent, StoredDisk
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
@@ -136,7 +137,7 @@ class FakeCheckpoints(FakeDomains):
             fake_volumes.create_volume(path, overlay.size_bytes)
             content.write(path, 0, Path(overlay.base_path).read_bytes())
 
-        await asyncio.to_thread(copy)
+        await in_thread(copy)
 
     @asynccontextmanager
     async def write_disk(
@@ -146,7 +147,7 @@ class FakeCheckpoints(FakeDomains):
         check_path("path", path)
         check_size("size_bytes", size_bytes)
         self._begin_call("write_disk", path)
-        size = await asyncio.to_thread(_prepare_for_writing, Path(path), size_bytes, base)
+        size = await in_thread(partial(_prepare_for_writing, Path(path), size_bytes, base))
         yield _Writer(path, size, partial(self._inject_fault, "write_disk:write", path))
         self._inject_fault("write_disk:close", path)
 
