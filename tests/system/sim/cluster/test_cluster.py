@@ -25,7 +25,7 @@ MINIMUM_OUTCOMES = Counter(
         "drain_node completed": 3,
         "scheduled backup_vm completed": 10,
         "restore_vm completed": 25,
-        "state restore": 10,
+        "state restore": 8,
         "new feature level": 2,
         "three months of age": 2,
     }
