@@ -14,7 +14,7 @@
       ansible.builtin.include_role:
         name: blixard.core.host_network
         tasks_from: plan
-      when: blixard_host_network | default([]) is truthy
+      when: blixard_host_network | default([]) | blixard.core.as_list('dict') is truthy
 
 - name: Configure the network of one host at a time
   hosts: blixard

@@ -21,6 +21,7 @@ from ansible_collections.blixard.core.plugins.module_utils._redaction import wit
 from ansible_collections.blixard.core.plugins.plugin_utils._aliases import without_aliases
 from ansible_collections.blixard.core.plugins.plugin_utils._deletions import check_entry_removals, may_delete_data
 from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
+from ansible_collections.blixard.core.plugins.plugin_utils._list_options import with_lists
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import check_connection, check_missing_values
 from ansible_collections.blixard.core.plugins.plugin_utils._secrets import secrets_of
 from ansible_collections.blixard.core.plugins.plugin_utils._normalization import normalize_options
@@ -86,7 +87,9 @@ class ApiAction(ActionBase):
         result = super().run(tmp, task_vars)
         spec = self.SPEC["argument_spec"]
         try:
-            args = without_aliases(spec, self._task.args)
+            args = without_aliases(spec, with_lists(spec, self._task.args))
+        except ApiError as error:
+            return dict(result, **error.result())
         except ValueError as error:
             return dict(result, failed=True, msg=str(error))
         warnings = []

@@ -20,7 +20,7 @@
   vars:
     # Behind NAT, each unreachable address would delay the join through the relay by several seconds.
     blixard_join_members: >-
-      {{ blixard_seed_status.members | selectattr('leads') if blixard_relay_urls | default([])
+      {{ blixard_seed_status.members | selectattr('leads') if blixard_relay_urls | default([]) | blixard.core.as_list
          else blixard_seed_status.members }}
     blixard_join_addresses: >-
       {{ blixard_join_members | map(attribute='address')

@@ -22,7 +22,7 @@ blixard_etcd_url: >-
 # does not accept a member whose version is older than that of all other members.
 blixard_etcd_candidates: >-
   {{ blixard_etcd_views | selectattr('host', 'in', ansible_play_hosts)
-     | selectattr('host', 'in', blixard_etcd_hosts or ansible_play_hosts)
+     | selectattr('host', 'in', blixard_etcd_hosts | blixard.core.as_list or ansible_play_hosts)
      | sort(attribute='release') | sort(attribute='member_fresh', reverse=true) }}
 
 # The host that signs certificates and queries etcd.
@@ -47,7 +47,9 @@ blixard_etcd_further: >-
 # Preflight checks. The run fails with each message whose condition is true.
 blixard_etcd_checks:
   - failed: "{{ blixard_etcd_signers | length == 0 and blixard_etcd_candidates | length == 0 }}"
-    message: "no host of this run is listed in blixard_etcd_hosts: {{ blixard_etcd_hosts | join(', ') }}"
+    message: >-
+      no host of this run is listed in blixard_etcd_hosts:
+      {{ blixard_etcd_hosts | blixard.core.as_list | join(', ') }}
   - failed: "{{ blixard_etcd_holders | length == 0 and blixard_etcd_silent | length > 0 }}"
     message: >-
       no reachable host runs a member, and these hosts are unreachable: {{ blixard_etcd_silent | join(', ') }}.

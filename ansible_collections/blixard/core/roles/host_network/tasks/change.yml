@@ -20,14 +20,14 @@
     stdin: >-
       {{ dict(blixard_host_network_plan.change, id=blixard_host_network_change_id, units=blixard_rollback_units,
               timeout=blixard_host_network_timeout | int, peers=blixard_peer_names.replace(',', ' ').split(),
-              compare=([blixard_host_network_compare] | flatten | join(' ')).replace(',', ' ').split())
+              compare=(blixard_host_network_compare | blixard.core.as_list | join(' ')).replace(',', ' ').split())
          | to_json }}
   vars:
     blixard_rollback_units:
       recover: "{{ lookup('ansible.builtin.file', 'blixard-host-network-recover.service') }}"
       arm: "{{ lookup('ansible.builtin.file', 'blixard-host-network-arm.service') }}"
     blixard_peer_names: >-
-      {{ [blixard_host_network_peers] | flatten | join(' ') }}
+      {{ blixard_host_network_peers | blixard.core.as_list | join(' ') }}
       {% for host in groups.blixard | default([]) if host != inventory_hostname %}
       {{ hostvars[host].ansible_host | default(host) }}
       {% endfor %}

@@ -10,7 +10,8 @@
 - name: Plan the host's network
   ansible.builtin.set_fact:
     blixard_host_network_plan: >-
-      {{ blixard_host_network_survey.stdout | from_json | blixard.core.host_network_plan(blixard_host_network) }}
+      {{ blixard_host_network_survey.stdout | from_json
+         | blixard.core.host_network_plan(blixard_host_network | blixard.core.as_list('dict')) }}
     blixard_host_network_change_id: "{{ now(utc=true).isoformat() | to_uuid }}"
 
 - name: Refuse a network that cannot be changed safely

@@ -3,7 +3,7 @@
   blixard.core.blixard_vm_adopt:
     domain: "{{ blixard_import_name }}"
     name: "{{ blixard_import_name }}"
-    networks: "{{ blixard_import_networks or omit }}"
+    networks: "{{ blixard_import_networks | blixard.core.as_list or omit }}"
     pool: "{{ blixard_import_pool or omit }}"
     tenant: "{{ blixard_import_tenant or omit }}"
     live: true

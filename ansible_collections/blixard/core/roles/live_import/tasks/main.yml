@@ -5,7 +5,7 @@
       - ansible_play_hosts_all | length == 1
       - blixard_import_host in hostvars
       - blixard_import_name is match('[a-z0-9][a-z0-9-]*$')
-      - blixard_import_wait_for is subset(['auto', 'agent', 'address'])
+      - blixard_import_wait_for | blixard.core.as_list is subset(['auto', 'agent', 'address'])
     fail_msg: >-
       Give one node, a source host from the inventory, and a name of lowercase letters, digits and hyphens.
       blixard_import_wait_for can contain auto, agent and address.

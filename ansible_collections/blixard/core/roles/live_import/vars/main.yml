@@ -15,7 +15,8 @@ blixard_import_phase: "{{ blixard_import_earlier.phase | default('prepared') }}"
 blixard_import_exists: "{{ blixard_import_found.vms | length > 0 }}"
 
 blixard_import_conditions: >-
-  {{ (['running'] + blixard_import_wait_for | reject('eq', 'auto') | list
+  {{ (['running'] + blixard_import_wait_for | blixard.core.as_list | reject('eq', 'auto') | list
       + (['agent', 'address']
-         if 'auto' in blixard_import_wait_for and (blixard_import_locked.stdout | from_json).has_address else []))
+         if 'auto' in blixard_import_wait_for | blixard.core.as_list
+         and (blixard_import_locked.stdout | from_json).has_address else []))
      | unique | list }}

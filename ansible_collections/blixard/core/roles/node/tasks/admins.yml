@@ -3,7 +3,7 @@
 - name: Look up the administrators' accounts
   ansible.builtin.command:
     argv: [id, --, "{{ item }}"]
-  loop: "{{ blixard_admins | reject('eq', 'root') | list }}"
+  loop: "{{ blixard_admins | blixard.core.as_list | reject('eq', 'root') | list }}"
   changed_when: false
   check_mode: false
 
@@ -13,4 +13,4 @@
     groups: ["{{ blixard_settings.node.group | default('blixard', true) }}"]
     append: true
     create_home: false
-  loop: "{{ blixard_admins | reject('eq', 'root') | list }}"
+  loop: "{{ blixard_admins | blixard.core.as_list | reject('eq', 'root') | list }}"

@@ -43,11 +43,12 @@
 
 - name: Synchronize the clock
   ansible.builtin.include_tasks: time.yml
-  when: blixard_time_sync | bool and (blixard_needs_setup | bool or blixard_ntp_servers | length > 0)
+  when: blixard_time_sync | bool
+    and (blixard_needs_setup | bool or blixard_ntp_servers | blixard.core.as_list | length > 0)
 
 - name: Mount the NFS exports
   ansible.builtin.include_tasks: nfs.yml
-  when: blixard_nfs_mounts | length > 0 and not blixard_witness | bool
+  when: blixard_nfs_mounts | blixard.core.as_list('dict') | length > 0 and not blixard_witness | bool
 
 - name: Install Blixard
   ansible.builtin.include_tasks: install.yml

@@ -4,7 +4,8 @@
 
 - name: Set up each NFS mount
   ansible.builtin.include_tasks: nfs_mount.yml
-  loop: "{{ blixard_nfs_mounts | blixard.core.nfs_mounts(blixard_fstab, blixard_mounted) }}"
+  loop: >-
+    {{ blixard_nfs_mounts | blixard.core.as_list('dict') | blixard.core.nfs_mounts(blixard_fstab, blixard_mounted) }}
   loop_control:
     loop_var: blixard_mount
     label: "{{ blixard_mount.path }}"

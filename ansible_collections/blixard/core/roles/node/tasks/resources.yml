@@ -9,7 +9,7 @@
         name: "{{ item.name }}"
       module_defaults:
         blixard.core.blixard_network: "{{ item }}"
-      loop: "{{ blixard_networks }}"
+      loop: "{{ blixard_networks | blixard.core.as_list('dict') }}"
       loop_control:
         label: "{{ item.name }}"
 
@@ -18,8 +18,8 @@
       blixard.core.blixard_pool:
         name: "{{ item }}"
       module_defaults:
-        blixard.core.blixard_pool: "{{ blixard_pools[blixard_pool_index] }}"
-      loop: "{{ blixard_pools | map(attribute='name') | list }}"
+        blixard.core.blixard_pool: "{{ (blixard_pools | blixard.core.as_list('dict'))[blixard_pool_index] }}"
+      loop: "{{ blixard_pools | blixard.core.as_list('dict') | map(attribute='name') | list }}"
       loop_control:
         index_var: blixard_pool_index
 

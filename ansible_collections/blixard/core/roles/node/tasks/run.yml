@@ -1,7 +1,7 @@
 ---
 - name: Install the files for the relays
   ansible.builtin.include_tasks: relay.yml
-  when: blixard_relay_urls | length > 0
+  when: blixard_relay_urls | blixard.core.as_list | length > 0
 
 - name: Install the files for the web UI
   ansible.builtin.include_tasks: web_ui.yml
@@ -68,7 +68,7 @@
       - /etc/systemd/system/blixardd.service
     # In check mode, these files may not exist yet.
     blixard_startup_relay_files: >-
-      {{ [] if ansible_check_mode or not blixard_relay_urls
+      {{ [] if ansible_check_mode or not blixard_relay_urls | blixard.core.as_list
          else ['relay_token_file', 'relay_ca_file'] | map('extract', blixard_all_settings.transport.iroh)
               | select | list }}
   register: blixard_newer

@@ -46,11 +46,11 @@
           WARNING: blixard_ntp_servers configures only systemd-timesyncd, but {{ inventory_hostname }} has
           {{ blixard_time_service.Id }}. Set the servers in that service's configuration, and unset the variable.
       changed_when: true # shows the message even if Ansible hides unchanged tasks
-      when: blixard_ntp_servers | length > 0 and not blixard_uses_timesyncd | bool
+      when: blixard_ntp_servers | blixard.core.as_list | length > 0 and not blixard_uses_timesyncd | bool
 
     # This precedes the installation, because the package starts the service with the distribution's servers.
     - name: Set the time servers
-      when: blixard_ntp_servers | length > 0 and blixard_uses_timesyncd | bool
+      when: blixard_ntp_servers | blixard.core.as_list | length > 0 and blixard_uses_timesyncd | bool
       block:
         - name: Create the directory for the time servers
           ansible.builtin.file:
@@ -64,7 +64,7 @@
             content: |
               # Written by the Ansible role blixard.core.node from blixard_ntp_servers.
               [Time]
-              NTP={{ blixard_ntp_servers | join(' ') }}
+              NTP={{ blixard_ntp_servers | blixard.core.as_list | join(' ') }}
             mode: "0644"
           register: blixard_time_servers
 
@@ -73,7 +73,7 @@
         path: "{{ blixard_timesyncd_file }}"
         state: absent
       register: blixard_time_servers_removed
-      when: blixard_ntp_servers | length == 0 and blixard_uses_timesyncd | bool
+      when: blixard_ntp_servers | blixard.core.as_list | length == 0 and blixard_uses_timesyncd | bool
 
     - name: Install systemd-timesyncd
       ansible.builtin.apt:

@@ -23,11 +23,12 @@ blixard_fence_packages: >-
      if ansible_facts.distribution == 'Debian' and ansible_facts.distribution_major_version != '12'
      else ['fence-agents', 'ipmitool'] }}
 blixard_host_packages: >-
-  {{ blixard_witness_packages if blixard_witness | bool
-     else blixard_packages + (blixard_fence_packages if blixard_fence_agents | bool else [])
+  {{ blixard_witness_packages | blixard.core.as_list if blixard_witness | bool
+     else blixard_packages | blixard.core.as_list + (blixard_fence_packages if blixard_fence_agents | bool else [])
      + (blixard_ceph_packages if blixard_ceph | bool or blixard_has_rbd_pool | bool else [])
-     + (['nfs-common'] if blixard_nfs_mounts else []) }}
-blixard_has_rbd_pool: "{{ 'rbd' in blixard_pools | map(attribute='driver', default='') }}"
+     + (['nfs-common'] if blixard_nfs_mounts | blixard.core.as_list('dict') else []) }}
+blixard_has_rbd_pool: >-
+  {{ 'rbd' in blixard_pools | blixard.core.as_list('dict') | map(attribute='driver', default='') }}
 
 # The results of mount_tables.yml.
 blixard_fstab: "{{ (blixard_mount_tables.results[0].stdout | default('{}', true) | from_json).get('filesystems', []) }}"
@@ -39,27 +40,28 @@ blixard_socket: /run/blixard/api.sock
 # blixard.core.relay are repeated here.
 blixard_relay_host_urls: >-
   {%- set urls = [] -%}
-  {%- for host in blixard_relay_hosts -%}
-  {%- set name = hostvars[host].blixard_relay_names | default([hostvars[host].ansible_host | default(host)]) | first -%}
+  {%- for host in blixard_relay_hosts | blixard.core.as_list -%}
+  {%- set name = hostvars[host].blixard_relay_names | default([hostvars[host].ansible_host | default(host)])
+        | blixard.core.as_list | first -%}
   {%- set port = hostvars[host].blixard_relay_port | default(443) -%}
   {%- set _ = urls.append('https://' ~ ('[' ~ name ~ ']' if ':' in name else name) ~ ':' ~ port) -%}
   {%- endfor -%}
   {{ urls }}
-blixard_copies_relay_files: "{{ blixard_relay_hosts | length > 0 }}"
+blixard_copies_relay_files: "{{ blixard_relay_hosts | blixard.core.as_list | length > 0 }}"
 blixard_relay_token_path: /etc/blixard/relay/token
 blixard_relay_ca_path: /etc/blixard/relay/ca.pem
 blixard_with_relay:
   transport:
     iroh:
-      home_relay: "{{ blixard_relay_urls | first }}"
-      fallback_relays: "{{ blixard_relay_urls[1:4] }}"
+      home_relay: "{{ blixard_relay_urls | blixard.core.as_list | first }}"
+      fallback_relays: "{{ (blixard_relay_urls | blixard.core.as_list)[1:4] }}"
       relay_token_file: "{{ blixard_relay_token_path if blixard_copies_relay_files or blixard_relay_token else '' }}"
       relay_ca_file: "{{ blixard_relay_ca_path if blixard_copies_relay_files or blixard_relay_ca else '' }}"
 # Before ansible-core 2.19, a templated number becomes a string unless it is inside a list or a mapping.
 blixard_with_discovery:
   transport:
     iroh: >-
-      {{ {'relay_discovery_port': blixard_relay_hosts | map('extract', hostvars)
+      {{ {'relay_discovery_port': blixard_relay_hosts | blixard.core.as_list | map('extract', hostvars)
           | map(attribute='blixard_relay_discovery_port', default=7842) | first | default(7842) | int} }}
 
 blixard_web_ui_dir: /etc/blixard/web-ui
@@ -81,7 +83,7 @@ blixard_with_oidc:
     client_id: "{{ blixard_oidc_client_id | string }}"
     client_secret_file: "{{ blixard_web_ui_dir ~ '/oidc-client-secret' if blixard_oidc_client_secret else '' }}"
     ca_file: "{{ blixard_web_ui_dir ~ '/oidc-ca.pem' if blixard_oidc_ca else '' }}"
-    groups: "{{ blixard_oidc_groups }}"
+    groups: "{{ blixard_oidc_groups | blixard.core.as_list }}"
 
 blixard_host_stores: "{{ {} if blixard_witness | bool else blixard_backup_stores }}"
 blixard_initialized_stores_file: /etc/blixard/initialized-stores
@@ -108,7 +110,8 @@ blixard_on_etcd:
       cert_file: /etc/blixard/etcd/client.pem
       key_file: /etc/blixard/etcd/client.key
 blixard_all_settings: >-
-  {{ (blixard_with_relay | combine(blixard_with_discovery, recursive=true) if blixard_relay_urls else {})
+  {{ (blixard_with_relay | combine(blixard_with_discovery, recursive=true)
+      if blixard_relay_urls | blixard.core.as_list else {})
      | combine(blixard_with_certificate if blixard_tls_certificate or blixard_tls_key else {},
                blixard_with_oidc if blixard_oidc_issuer else {},
                {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
@@ -120,15 +123,16 @@ blixard_all_settings: >-
 blixard_uses_native_tls: >-
   {{ not blixard_witness | bool and blixard_settings.migration.data_path | default('auto') != 'tunnel' }}
 blixard_all_ports: >-
-  {{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else [])
+  {{ blixard_ports | blixard.core.as_list('int') + ([2379, 2380] if blixard_consensus == 'etcd' else [])
      + ([blixard_settings.migration.native_ports | default('7005-7020')] if blixard_uses_native_tls | bool else []) }}
 # A network without a bridge is a VXLAN network.
 blixard_has_vxlan: >-
-  {{ blixard_networks | map(attribute='bridge', default='')
-     | zip(blixard_networks | map(attribute='state', default='present'))
+  {{ blixard_networks | blixard.core.as_list('dict') | map(attribute='bridge', default='')
+     | zip(blixard_networks | blixard.core.as_list('dict') | map(attribute='state', default='present'))
      | rejectattr('0') | rejectattr('1', 'eq', 'absent') | list | length > 0 }}
 blixard_all_udp_ports: >-
-  {{ (blixard_udp_ports + ([4789] if blixard_has_vxlan | bool and not blixard_witness | bool else [])) | unique }}
+  {{ (blixard_udp_ports | blixard.core.as_list('int')
+      + ([4789] if blixard_has_vxlan | bool and not blixard_witness | bool else [])) | unique }}
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
 
 # The requested consensus engine, and the engines whose data is on the host.
@@ -206,8 +210,9 @@ blixard_needs_setup: "{{ blixard_comparison.differences | length > 0 }}"
 blixard_setup_inputs:
   - "{{ [role_path, blixard_deb_path if blixard_deb else blixard_wheel_path] | blixard.core.files_digest }}"
   - >-
-    {{ [blixard_all_settings, blixard_host_packages, blixard_admins, blixard_guard, blixard_watchdog_module,
-        blixard_time_sync, blixard_ntp_servers, blixard_virtual_functions] }}
+    {{ [blixard_all_settings, blixard_host_packages, blixard_admins | blixard.core.as_list, blixard_guard,
+        blixard_watchdog_module, blixard_time_sync, blixard_ntp_servers | blixard.core.as_list,
+        blixard_virtual_functions] }}
 blixard_fingerprint:
   file: /var/cache/blixard/setup.json
   inputs: "{{ blixard_setup_digest }}"

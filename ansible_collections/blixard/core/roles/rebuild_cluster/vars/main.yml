@@ -15,4 +15,4 @@ blixard_rebuild_joiners: >-
      | sort(attribute='version.incarnation', reverse=true) | map(attribute='host') | list }}
 
 # -e NAME=a,b gives a string, in which 'node1' would also match 'node10'.
-blixard_rebuild_absent: "{{ ([blixard_rebuild_absent_nodes] | flatten | join(',')).split(',') }}"
+blixard_rebuild_absent: "{{ blixard_rebuild_absent_nodes | blixard.core.as_list }}"

@@ -10,7 +10,8 @@ blixard_recover_key_files: [ca.pem, ca.key, secrets.key]
 blixard_recover_directory: /run/blixard-recovery
 
 blixard_recover_plan: "{{ hostvars[blixard_recover_first].blixard_recover_planned.stdout | from_json }}"
-blixard_recover_pool_options: "{{ blixard_recover_lost_pools | map('regex_replace', '^', '--lost-pool=') | list }}"
+blixard_recover_pool_options: >-
+  {{ blixard_recover_lost_pools | blixard.core.as_list | map('regex_replace', '^', '--lost-pool=') | list }}
 blixard_recover_mode_option: "{{ ['--rehearsal'] if blixard_recover_rehearsal | bool else [] }}"
 
 # What this host's daemon reported before the role changed anything.

@@ -12,7 +12,7 @@
     argv: >-
       {{ [blixard_relay_home ~ '/bin/blixard', 'relay', 'init', '--output=json',
           '--directory=' ~ blixard_relay_directory]
-         + blixard_relay_names | map('regex_replace', '^', '--name=') }}
+         + blixard_relay_names | blixard.core.as_list | map('regex_replace', '^', '--name=') }}
   register: blixard_relay_init
   changed_when: blixard_relay_init.rc == 0 and (blixard_relay_init.stdout | from_json).written | length > 0
 
@@ -20,21 +20,21 @@
   ansible.builtin.copy:
     dest: "{{ blixard_relay_directory }}/tokens"
     content: |
-      {% for token in blixard_relay_tokens %}
+      {% for token in blixard_relay_tokens | blixard.core.as_list %}
       {{ token }}
       {% endfor %}
     group: "{{ blixard_relay_group }}"
     mode: "0640"
   no_log: true
   diff: false
-  when: blixard_relay_tokens | length > 0
+  when: blixard_relay_tokens | blixard.core.as_list | length > 0
 
 - name: Write the peer IDs
   ansible.builtin.copy:
     dest: "{{ blixard_relay_directory }}/peers"
     content: |
       # Written by the Ansible role blixard.core.relay.
-      {% for peer_id in blixard_relay_peer_ids %}
+      {% for peer_id in blixard_relay_peer_ids | blixard.core.as_list %}
       {{ peer_id }}
       {% endfor %}
     mode: "0644"

@@ -1,7 +1,7 @@
 ---
 - name: Require a relay host
   ansible.builtin.assert:
-    that: blixard_relay_hosts | length > 0
+    that: blixard_relay_hosts | blixard.core.as_list | length > 0
     fail_msg: Put the relay hosts into the inventory group blixard_relay, or list them in blixard_relay_hosts.
     quiet: true
 
@@ -9,7 +9,7 @@
   ansible.builtin.slurp:
     src: "{{ blixard_relay_directory }}/ca.pem"
   delegate_to: "{{ item }}"
-  loop: "{{ blixard_relay_hosts }}"
+  loop: "{{ blixard_relay_hosts | blixard.core.as_list }}"
   register: blixard_relay_cas
   ignore_unreachable: true
   ignore_errors: "{{ ansible_check_mode }}" # the relay may not be set up yet
@@ -18,7 +18,7 @@
   ansible.builtin.slurp:
     src: "{{ blixard_relay_directory }}/tokens"
   delegate_to: "{{ item }}"
-  loop: "{{ blixard_relay_hosts }}"
+  loop: "{{ blixard_relay_hosts | blixard.core.as_list }}"
   register: blixard_relay_token_files
   no_log: true
   ignore_errors: "{{ ansible_check_mode }}"

@@ -5,7 +5,9 @@ blixard_relay_node_directory: /etc/blixard/relay
 blixard_relay_home: >-
   {{ '/usr/lib/blixard' if blixard_deb else '/opt/blixard/' ~ (blixard_wheel | basename).split('-')[1] }}
 
-blixard_relay_uses_tokens: "{{ blixard_relay_tokens | length > 0 or blixard_relay_peer_ids | length == 0 }}"
+blixard_relay_uses_tokens: >-
+  {{ blixard_relay_tokens | blixard.core.as_list | length > 0
+     or blixard_relay_peer_ids | blixard.core.as_list | length == 0 }}
 
 blixard_relay_unreachable: "{{ blixard_relay_cas is unreachable or blixard_relay_token_files is unreachable }}"
 

@@ -13,7 +13,7 @@
 
 - name: Wait until the hypervisor responds
   ansible.builtin.command:
-    argv: "{{ blixard_guests_command }}"
+    argv: "{{ blixard_guests_command | blixard.core.as_list('command') }}"
   register: blixard_answer
   changed_when: false
   until: blixard_answer.rc == 0

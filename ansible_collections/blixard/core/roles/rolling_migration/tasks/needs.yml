@@ -1,7 +1,7 @@
 ---
 - name: List the running guests
   ansible.builtin.command:
-    argv: "{{ blixard_guests_command }}"
+    argv: "{{ blixard_guests_command | blixard.core.as_list('command') }}"
   register: blixard_guests
   changed_when: false
   failed_when: false

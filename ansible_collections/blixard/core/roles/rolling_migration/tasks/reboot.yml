@@ -1,7 +1,7 @@
 ---
 - name: List the guests that are still running
   ansible.builtin.command:
-    argv: "{{ blixard_guests_command }}"
+    argv: "{{ blixard_guests_command | blixard.core.as_list('command') }}"
   register: blixard_guests
   changed_when: false
   when: blixard_has_guests

@@ -33,7 +33,7 @@ blixard_running: "{{ blixard_guests.stdout_lines | default([]) | map('trim') | s
 blixard_foreign: >-
   {{ blixard_running
      | rejectattr(0, 'in', (blixard_elsewhere | default(blixard_vms)).vms | default([]) | map(attribute='uuid') | list)
-     | map('last') | map('trim') | reject('in', blixard_expendable_guests) }}
+     | map('last') | map('trim') | reject('in', blixard_expendable_guests | blixard.core.as_list) }}
 
 # The packages that have an upgrade.
 blixard_due: >-
@@ -74,7 +74,7 @@ blixard_has_baseline: "{{ blixard_stored_baseline.stdout | default('') | length 
 blixard_baseline: >-
   {{ blixard_stored_baseline.stdout | from_json if blixard_has_baseline else blixard_health_before.health }}
 blixard_findings: "{{ blixard_doctor.stdout | default('[]', true) | from_json }}"
-blixard_accepted: "{{ blixard_accept.split(',') | map('trim') | list if blixard_accept is string else blixard_accept }}"
+blixard_accepted: "{{ blixard_accept | blixard.core.as_list }}"
 blixard_accept_advice: >-
   If this is intended, run the playbook with
   -e blixard_accept={{ (blixard_accepted + blixard_compared.regressions | map(attribute='id') | list) | join(',') }}
@@ -164,7 +164,7 @@ blixard_answering: >-
 blixard_left_there: "{{ blixard_vms.vms | map(attribute='uuid') if blixard_unmovable == 'leave' else [] }}"
 blixard_still_on: >-
   {{ blixard_running | rejectattr(0, 'in', blixard_left_there | list) | map('last') | map('trim')
-     | reject('in', blixard_expendable_guests) }}
+     | reject('in', blixard_expendable_guests | blixard.core.as_list) }}
 
 # The nodes in the current batch.
 blixard_nodes_of_turn: "{{ blixard_works | selectattr('host', 'in', blixard_turn) | map(attribute='node') }}"

@@ -29,7 +29,8 @@
         blixard_verify_plan: >-
           {{ dict(ansible_play_hosts | zip(blixard_verify_descriptions)) | blixard.core.verify_plan(
                nodes=blixard_verify_nodes.nodes, networks=blixard_verify_networks.networks,
-               pools=blixard_verify_pools.pools, skip=blixard_verify_skip, fence_host=blixard_verify_fence_host,
+               pools=blixard_verify_pools.pools, skip=blixard_verify_skip | blixard.core.as_list,
+               fence_host=blixard_verify_fence_host,
                own_image=blixard_verify_own_image) }}
       vars:
         blixard_verify_descriptions: >-
