@@ -44,6 +44,18 @@ def vm_fault(state: ClusterState, vm: VmRecord) -> str:
     return unhealthy_reason(state, vm.node) if is_guest_off(vm) else ""
 
 
+def network_fault(state: ClusterState, vm: VmRecord) -> str:
+    """Return which network a running guest has lost on its node, or ''.
+
+    Unlike a `vm_fault`, this fault does not prevent a live migration.
+    """
+    lost = health_of(state, vm.node).lost_uplinks
+    if not lost or is_guest_off(vm) or not should_run(state, vm):
+        return ""
+    name = next((nic.network for nic in vm.spec.nics if nic.network in lost), "")
+    return name and f"network {name} has lost its uplink on node {vm.node}"
+
+
 def source_fault(state: ClusterState, vm: VmRecord) -> str:
     """Return the fault of the VM's own node that prevents any migration, or ''."""
     if reason := unreachable_reason(state, vm.node):

@@ -453,6 +453,9 @@ class Backend(
     async def unavailable_networks(self) -> dict[str, str]:
         """Return ``CAUSE: REMEDY`` for each configured or cluster network that cannot work here."""
 
+    async def lost_uplinks(self) -> dict[str, str]:
+        """Return ``CAUSE: REMEDY`` for each network that no longer leads off this host."""
+
     async def reattach_taps(self) -> dict[str, str]:
         """Attach the tap devices of running guests that have lost their bridge.
 

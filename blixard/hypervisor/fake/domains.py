@@ -45,6 +45,7 @@ from blixard.model.device import HostDevice
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
+from blixard.model.vm import BUILT_IN_NETWORKS
 
 MACHINE = "pc-q35-7.2"
 DISK_ERROR_REASON = "vda: I/O error"
@@ -145,6 +146,13 @@ class FakeDomains:
             name: f"the host has no bridge {bridge}: create the bridge"
             for name, bridge in bridges.items()
             if bridge and not self.faults.has_bridge(bridge)
+        }
+
+    async def lost_uplinks(self) -> dict[str, str]:
+        return {
+            name: "the network has lost its uplink: restore the uplink"
+            for name in self._networks.names
+            if name not in BUILT_IN_NETWORKS and not self.faults.has_uplink(name)
         }
 
     async def reattach_taps(self) -> dict[str, str]:

@@ -26,7 +26,7 @@ def _always_running(uuid: str) -> DomainState:
     return DomainState.RUNNING
 
 
-def _every_bridge(name: str) -> bool:
+def _every_name(name: str) -> bool:
     return True
 
 
@@ -43,6 +43,7 @@ class Faults(msgspec.Struct, kw_only=True):
     :param lacks_agent: True simulates a guest without a guest agent.
     :param has_bridge: receives a bridge name from the network table. False means that the host
         lacks the bridge.
+    :param has_uplink: receives a network's name. False means that the network has lost its uplink.
     :param ignores_balloon: True lets the guest keep its maximum memory.
     :param keeps_disks: True makes the running guest ignore requests to unplug a disk.
     :param state_after_failed_migration: returns the guest's state on the source after a failed
@@ -59,7 +60,8 @@ class Faults(msgspec.Struct, kw_only=True):
     failure: Callable[[str, str], BlixardError | None] = _no_failure
     ignores_power_button: Callable[[str], bool] = _no_guest
     lacks_agent: Callable[[str], bool] = _no_guest
-    has_bridge: Callable[[str], bool] = _every_bridge
+    has_bridge: Callable[[str], bool] = _every_name
+    has_uplink: Callable[[str], bool] = _every_name
     ignores_balloon: Callable[[str], bool] = _no_guest
     keeps_disks: Callable[[str], bool] = _no_guest
     state_after_failed_migration: Callable[[str], DomainState] = _always_running

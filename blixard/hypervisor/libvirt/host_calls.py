@@ -20,7 +20,7 @@ from blixard.hypervisor.libvirt.host.outdated_qemu import survey_qemu
 from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
-from blixard.hypervisor.networks.availability import unavailable_networks
+from blixard.hypervisor.networks.availability import lost_uplinks, unavailable_networks
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.hypervisor.networks.taps import detached_taps
 from blixard.model.device import HostDevice
@@ -65,6 +65,9 @@ class HostCalls:
 
     async def unavailable_networks(self) -> dict[str, str]:
         return await in_thread(partial(unavailable_networks, self.networks))
+
+    async def lost_uplinks(self) -> dict[str, str]:
+        return await in_thread(partial(lost_uplinks, self.networks))
 
     async def reattach_taps(self) -> dict[str, str]:
         if not (detached := await in_thread(detached_taps)):

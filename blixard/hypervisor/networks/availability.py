@@ -7,6 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+from blixard.hypervisor.host.addresses import device_with_address
 from blixard.hypervisor.networks import links
 from blixard.hypervisor.networks.table import NetworkTable, colliding_route
 from blixard.hypervisor.networks.tools import find_program, query
@@ -42,6 +43,23 @@ def unavailable_networks(table: NetworkTable) -> dict[str, str]:
             problems[name] = error.message
         if table.uplinks and (bridge := table.host_bridge(name)) and not problems[name]:
             problems[name] = table.uplinks.problem(bridge)
+    return {name: problem for name, problem in sorted(problems.items()) if problem}
+
+
+def lost_uplinks(table: NetworkTable) -> dict[str, str]:
+    """Return the cause and the remedy for each network that no longer leads off the host.
+
+    This call blocks, but starts no program and does not wait for DNS.
+    """
+    if (monitor := table.uplinks) is None:
+        return {}
+    cluster, bridge_problem = table.cluster(), cache(monitor.problem)
+    bridges = {name: table.host_bridge(name) for name in {*table.bridges, *cluster.by_name}}
+    problems = {name: bridge_problem(bridge) for name, bridge in bridges.items() if bridge}
+    tunnelled = [name for name, network in cluster.by_name.items() if network.record.vni]
+    address = links.last_resolved(cluster.own_host) if tunnelled else None
+    if address is not None and (device := device_with_address(str(address))):
+        problems |= dict.fromkeys(tunnelled, monitor.tunnel_problem(device))
     return {name: problem for name, problem in sorted(problems.items()) if problem}
 
 

@@ -62,6 +62,11 @@ def resolve(hosts: Iterable[str]) -> list[Address]:
     return addresses
 
 
+def last_resolved(host: str) -> Address | None:
+    """Return the last result of `resolve` for a host, without waiting for DNS."""
+    return _last_resolved.get(host)
+
+
 def host_bridge_mtu(spec: NetworkSpec) -> int:
     """Return the MTU of the host's bridge.
 

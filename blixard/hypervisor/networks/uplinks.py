@@ -54,6 +54,19 @@ class UplinkMonitor:
             "to the setting vm.isolated_bridges and restart blixardd"
         )
 
+    def tunnel_problem(self, device: str) -> str:
+        """Like `problem`, for the interface through which VXLAN packets leave the host."""
+        path = self._interfaces / device
+        if (path / "bridge").is_dir():
+            return self.problem(device)
+        with suppress(OSError):  # the device was just deleted
+            if (path / "operstate").read_text().strip() in {"down", "lowerlayerdown"}:
+                return f"{device}, which carries the VXLAN packets, is down: restore its link"
+            # A VLAN device on a bridge stays up as long as the bridge has a guest.
+            for lower in path.glob("lower_*/bridge"):
+                return self.problem(lower.parent.name.removeprefix("lower_"))
+        return ""
+
     def _update_history(self, bridge: str, *, is_connected: bool) -> None:
         record = self._directory / bridge
         if bridge in self._isolated:

@@ -10,6 +10,11 @@ RESET_FACTS_LEVEL = 21
 """From this level on, nodes report `PoolReport.is_hung` and `NodeHealth.has_foreign_guests`."""
 OUTDATED_QEMU_LEVEL = 21
 """From this level on, nodes report `NodeHealth.outdated_qemu`."""
+LINKS_LEVEL = 23
+"""From this level on, nodes report the state of their uplinks and of their links to peers."""
+
+FLAPPING_LOSSES = 2
+"""An uplink is *flapping* if it was lost this often without a long stable period in between."""
 
 
 class NodeHealth(Value, frozen=True):
@@ -25,6 +30,9 @@ class NodeHealth(Value, frozen=True):
         only while a fault could lead to a reset of the host.
     :param outdated_qemu: the guests whose QEMU has been replaced on disk since they started. Maps
         a VM's UUID to the major version of its process, or to 0 if the process does not respond.
+    :param lost_uplinks: those of the `networks` whose guests are cut off from the other hosts.
+    :param uplink_losses: how often each network has recently lost its uplink, up to
+        `FLAPPING_LOSSES`.
     """
 
     hypervisor: str = ""
@@ -33,6 +41,8 @@ class NodeHealth(Value, frozen=True):
     networks: dict[str, str] = {}
     has_foreign_guests: bool | UnsetType = UNSET
     outdated_qemu: dict[str, int] | UnsetType = UNSET
+    lost_uplinks: tuple[str, ...] | UnsetType = UNSET
+    uplink_losses: dict[str, int] | UnsetType = UNSET
 
     @property
     def can_start_vms(self) -> bool:

@@ -21,7 +21,12 @@ from msgspec import to_builtins
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import Body, ResolveOperation
+from blixard.model.replicated.commands import (
+    BeginMigration,
+    Body,
+    CancelOperation,
+    ResolveOperation,
+)
 from blixard.model.replicated.ha import ExpireLease, LiftBan, NoteOutageWait
 from blixard.model.replicated.handover import BeginHandover, CancelHandover
 from blixard.model.replicated.records import Outcome
@@ -62,6 +67,8 @@ _EVENTS: dict[type, str] = {
     NoteOutageWait: "a node is missing after an outage of the cluster, and gets time to return",
     BeginHandover: "a VM is down on its node, which must end the guest for a failover",
     CancelHandover: "a VM stays on its node, because its failover is no longer possible or needed",
+    BeginMigration: "a VM has lost its network, and migrates to another node",
+    CancelOperation: "a VM without its network migrates too slowly, and fails over instead",
     RecoverVm: "VM failed over",
     ResolveOperation: "finished a migration whose source is fenced",
 }

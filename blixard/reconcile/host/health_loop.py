@@ -17,6 +17,7 @@ from pathlib import Path
 
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_all, spawn
@@ -26,6 +27,7 @@ from blixard.hypervisor.networks.events import watch_links
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, Body
 from blixard.model.replicated.health import (
+    LINKS_LEVEL,
     OUTDATED_QEMU_LEVEL,
     RESET_FACTS_LEVEL,
     NodeHealth,
@@ -33,6 +35,7 @@ from blixard.model.replicated.health import (
 )
 from blixard.model.replicated.records import Outcome
 from blixard.model.volume import MIB
+from blixard.reconcile.host.uplink_history import UplinkHistory
 from blixard.scheduler.faults import may_need_reset
 from blixard.state.cluster import ClusterState
 from blixard.state.network.usage import networks_on
@@ -105,6 +108,7 @@ class HealthLoop:
         self._networks_changed = asyncio.Event()
         self._networks: dict[str, str] | None = None
         self._networks_checked_at = 0.0
+        self._uplinks = UplinkHistory()
         self.reported_at = 0.0
         """The monotonic time at which the last check began whose result the cluster has, or 0."""
         self._wakeup = asyncio.Event()
@@ -188,7 +192,7 @@ class HealthLoop:
         check_disk = partial(data_disk_problem, ports.data_dir, was_full=bool(recorded.data_disk))
         self._has_foreign_guests = await self._find_foreign_guests()
         reports_guests = self._has_foreign_guests and ports.state().level >= RESET_FACTS_LEVEL
-        return NodeHealth(
+        health = NodeHealth(
             hypervisor=HYPERVISOR_DOWN if is_down else "",
             data_disk=await in_thread(check_disk),
             disk_errors=self._disk_errors(),
@@ -196,6 +200,17 @@ class HealthLoop:
             has_foreign_guests=True if reports_guests else UNSET,
             outdated_qemu=self._own_outdated_guests(recorded) or UNSET,
         )
+        return await self._with_uplinks(health)
+
+    async def _with_uplinks(self, health: NodeHealth) -> NodeHealth:
+        """Add the lost uplinks, which cannot wait for the slower check of all networks."""
+        lost = self._offered(await self._backend.lost_uplinks()) if self._backend else {}
+        self._uplinks.record(lost, asyncio.get_running_loop().time())
+        health = replace(health, networks=dict(sorted((lost | health.networks).items())))
+        if self._ports.state().level < LINKS_LEVEL:
+            return health
+        losses = self._uplinks.losses
+        return replace(health, lost_uplinks=tuple(lost) or UNSET, uplink_losses=losses or UNSET)
 
     def _own_outdated_guests(self, recorded: NodeHealth) -> dict[str, int]:
         state = self._ports.state()

@@ -25,6 +25,7 @@ from blixard.scheduler.placement.filters import placement_violation
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
+from blixard.state.network.usage import uplink_losses
 
 
 def plan_rebalance(
@@ -106,6 +107,9 @@ def plan_automatic_migration(
     vm = state.vms.get(recommended.uuid)
     if vm is None or vm.node != recommended.source or not can_migrate(state, vm, ()):
         raise BlixardError(Code.CONFLICT, f"VM {recommended.name} was changed concurrently")
+    if uplink_losses(state, recommended.target, vm):  # The VM might have to leave again.
+        why = f"node {recommended.target} has recently lost the uplink of a network of VM {vm.name}"
+        raise BlixardError(Code.FAILED_PRECONDITION, why)
     body = plan_migration(state, MigrationRequest(vm=vm.name, target=recommended.target, live=True))
     # The VM's tenant can read the notes, so they omit the figures about the hosts.
     notes = (f"load balancing: node {vm.node} is overloaded", *body.operation.notes)

@@ -8,7 +8,7 @@ An *armed* VM is a VM that its node will fence if the node's lease expires.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -137,15 +137,23 @@ def assign_vm(
     return Assignment(vm, reason=assignment.reason or NOT_ARMED)
 
 
-def choose_target(state: ClusterState, vm: VmRecord, failed_at_ms: int) -> Assignment:
-    """Choose the best node that can run a fenced VM and loses at most the VM's `max_loss`."""
+def choose_target(
+    state: ClusterState, vm: VmRecord, failed_at_ms: int, flapping: Collection[str] = ()
+) -> Assignment:
+    """Choose the best node that can run a fenced VM and loses at most the VM's `max_loss`.
+
+    :param flapping: the nodes to leave out, because a network of the VM is unstable there.
+    """
     reasons, is_shared = [], vm.location.is_shared
     if is_shared and (reason := requirements.disks_blocker(state, vm, failed_at_ms)):
         return Assignment(vm, reason=reason)
     for replica in _pool_targets(state, vm) if is_shared else failover.newest_replicas(state, vm):
         if not (is_shared or requirements.is_within_max_loss(vm, replica, failed_at_ms)):
             continue
-        if not (reason := _target_blocker(state, vm, replica)):
+        reason = _target_blocker(state, vm, replica)
+        if not reason and replica.node in flapping:
+            reason = f"the uplink of node {replica.node} is flapping"
+        if not reason:
             loss_ms = 0 if is_shared else requirements.loss_ms(vm, replica, failed_at_ms)
             return Assignment(vm, replica.node, loss_ms, starts=starts(state, vm))
         reasons.append(reason)

@@ -3,6 +3,8 @@
 The leader begins a *handover*, the VM's node ends the guest and confirms that, and the leader then
 fails the VM over. A handover begins only while the VM has a target, because ending a guest that
 cannot start elsewhere would only lose its memory.
+
+A guest that has only lost its network gets the chance to migrate live before its handover.
 """
 
 from __future__ import annotations
@@ -11,11 +13,12 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from blixard.model.ha import HaMode, LeaseState
-from blixard.model.replicated.commands import NODE_HEALTH_LEVEL
+from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, BeginMigration, CancelOperation
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, HandoverRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler import faults
+from blixard.scheduler.ha import lost_network
 from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
 from blixard.scheduler.ha.failover import Assignment, after_failover, choose_target, in_start_order
 from blixard.scheduler.ha.timings import HaTimings
@@ -25,13 +28,14 @@ from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.handover import busy_reason
 
-HandoverCommand = BeginHandover | CancelHandover | RecoverVm
+HandoverCommand = BeginHandover | CancelHandover | RecoverVm | BeginMigration | CancelOperation
 
 
 class HandoverPlan(NamedTuple):
     """The commands that are due, and the input for the next call of `plan_handovers`.
 
-    `ready_since_ms` says, by UUID, since when each VM has had both a fault and a target.
+    `ready_since_ms` says, by UUID, since when each VM has had both a fault and a target. For a
+    lost network, a second key says since when that network has worked on another node.
     """
 
     commands: list[HandoverCommand]
@@ -53,7 +57,7 @@ def begin_command(state: ClusterState, vm: VmRecord, *, is_automatic: bool) -> B
         uuid=vm.uuid,
         expect_revision=vm.revision,
         expect_since_ms=vm.since_ms,
-        reason=faults.vm_fault(state, vm),
+        reason=_fault(state, vm),
         is_automatic=is_automatic,
         stopped_at_ms=faults.stopped_at_ms(vm),
     )
@@ -65,7 +69,10 @@ def assign_down_vm(
     """Return the target of a highly available VM that has a fault or is being handed over."""
     handover = vm.current_handover
     reason = cluster_brake(state, LeaseWatch())
-    if handover is None:
+    has_lost_network = _has_only_lost_network(state, vm)
+    if handover is None and has_lost_network and vm.moving:
+        reason = reason or _guard_blocker(state, vm.node)  # The migration can be cancelled.
+    elif handover is None:
         reason = reason or handover_blocker(state, vm) or _hung_pool_blocker(state, vm)
     # Trying the next node continues the same failover, and each node is tried only once.
     if handover is None and vm.current_attempt is None:
@@ -77,7 +84,8 @@ def assign_down_vm(
         # The guest may write until it is ended. Allow for that time beforehand, so that the replica
         # does not turn out to be too old once the guest is gone.
         stopped_at_ms = lease.renewed_at_ms + (0 if handover else lease.lease_ms // 3)
-    return choose_target(state, vm, stopped_at_ms)
+    flapping = lost_network.flapping_nodes(state, vm) if has_lost_network else ()
+    return choose_target(state, vm, stopped_at_ms, flapping)
 
 
 def plan_handovers(
@@ -100,6 +108,11 @@ def plan_handovers(
             is_overdue = age_ms - handover.age_ms >= timings.handover_timeout_ms
             if step := _next_step(state, assignment, handover, is_overdue=is_overdue):
                 plan.commands.append(step)
+        elif _has_only_lost_network(state, vm):
+            _plan_departure(state, assignment, plan, ready_since_ms, now_ms=now_ms, timings=timings)
+            # Only a handover takes capacity. A migration reserves its own when it begins.
+            if not any(_is_handover_of(vm, command) for command in plan.commands[-1:]):
+                continue
         elif assignment.target:
             since_ms = plan.ready_since_ms[vm.uuid] = ready_since_ms.get(vm.uuid, now_ms)
             wait_ms = timings.next_node_ms if vm.current_attempt else timings.fault_grace_ms
@@ -107,6 +120,52 @@ def plan_handovers(
                 plan.commands.append(begin_command(state, vm, is_automatic=True))
         state = after_failover(state, assignment)
     return plan
+
+
+def _has_only_lost_network(state: ClusterState, vm: VmRecord) -> bool:
+    return bool(faults.network_fault(state, vm)) and not faults.vm_fault(state, vm)
+
+
+def _is_handover_of(vm: VmRecord, command: HandoverCommand) -> bool:
+    return isinstance(command, BeginHandover) and command.uuid == vm.uuid
+
+
+def _plan_departure(
+    state: ClusterState,
+    assignment: Assignment,
+    plan: HandoverPlan,
+    ready_since_ms: Mapping[str, int],
+    *,
+    now_ms: int,
+    timings: HaTimings,
+) -> None:
+    """Add the next step for a guest that has lost its network to `plan`."""
+    vm = assignment.vm
+    if cluster_brake(state, LeaseWatch()) or not lost_network.connected_nodes(state, vm):
+        return
+
+    def waited_ms(key: str) -> int:
+        plan.ready_since_ms[key] = ready_since_ms.get(key, now_ms)
+        return now_ms - plan.ready_since_ms[key]
+
+    is_overdue = waited_ms(f"{vm.uuid} network") >= timings.network_grace_ms
+    # A migration can briefly take the failover's target away, which must not restart the wait.
+    is_timed = bool(assignment.target) or vm.uuid in ready_since_ms
+    step: HandoverCommand | None = None
+    if is_timed and waited_ms(vm.uuid) >= timings.network_deadline_ms and assignment.target:
+        step = lost_network.plan_cancellation(state, vm)
+        step = step if vm.moving else begin_command(state, vm, is_automatic=True)
+    # One migration per plan, so that the next one sees the capacity that this one has reserved.
+    elif not any(isinstance(command, BeginMigration) for command in plan.commands):
+        step = lost_network.plan_live_migration(
+            state, vm, is_overdue=is_overdue, retry_ms=timings.network_grace_ms
+        )
+    if step is not None:
+        plan.commands.append(step)
+
+
+def _fault(state: ClusterState, vm: VmRecord) -> str:
+    return faults.vm_fault(state, vm) or faults.network_fault(state, vm)
 
 
 def _down_vms(state: ClusterState) -> list[VmRecord]:
@@ -118,7 +177,7 @@ def _down_vms(state: ClusterState) -> list[VmRecord]:
         vm
         for vm in state.vms.values()
         if vm.handover or vm.failover_attempt or vm.node in suspects
-        if vm.current_handover or (vm.spec.ha is HaMode.RESTART and faults.vm_fault(state, vm))
+        if vm.current_handover or (vm.spec.ha is HaMode.RESTART and _fault(state, vm))
     )
     return sorted(in_start_order(state, vms), key=lambda vm: vm.current_handover is None)
 
@@ -135,7 +194,7 @@ def _next_step(
         return cancel
     if handover.is_fenced:
         return RecoverVm(uuid=vm.uuid, expect_revision=vm.revision, node=assignment.target)
-    is_pointless = _guard_blocker(state, vm.node) or not faults.vm_fault(state, vm)
+    is_pointless = _guard_blocker(state, vm.node) or not _fault(state, vm)
     return cancel if is_overdue and is_pointless else None
 
 

@@ -35,6 +35,10 @@ class HaTimings(Value, frozen=True):
         run it, before the VM fails over. After an outage of a storage server, the hosts regain
         their mounts at different times.
     :param next_node_ms: the same wait for a guest that has not started since its failover.
+    :param network_grace_ms: how long a guest must lack a network that works on another node before
+        the VM migrates. When a switch fails or returns, the nodes notice that at different times.
+    :param network_deadline_ms: when such a VM fails over instead. This is one lease, so the guest
+        is ended no earlier, and restarts no later, than on a host that has lost all its links.
     :param handover_timeout_ms: when the leader cancels a handover that cannot complete.
     """
 
@@ -50,6 +54,8 @@ class HaTimings(Value, frozen=True):
     failover_window_ms: int = 3_600_000
     fault_grace_ms: int = 60_000
     next_node_ms: int = 5_000
+    network_grace_ms: int = 10_000
+    network_deadline_ms: int = 30_000
     handover_timeout_ms: int = 60_000
 
 

@@ -32,6 +32,8 @@ from blixard.state.vm import crashes, detached_volumes
 
 T = TypeVar("T")
 
+_LEAVES = "The VM migrates live, or else fails over"
+
 
 def cluster_blocker(state: ClusterState) -> str:
     """Return why no VM in the cluster can fail over automatically now, or ''."""
@@ -184,6 +186,13 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now
             ha_state = HaState.WAITING
             remedy = fault_remedy(state, vm)
             message = f"{fault}: {remedy}. No automatic failover starts: {problem}"
+    elif not has_failed and (fault := faults.network_fault(state, vm)):
+        delay = StartDelay()
+        assignment = assign_down_vm(state, vm, age_ms=state.age_ms, timings=TIMINGS)
+        problem = assignment.reason
+        ha_state = HaState.WAITING if problem else HaState.FAILING_OVER
+        outlook = f"No automatic failover starts: {problem}" if problem else _LEAVES
+        message = f"{fault}. {outlook}"
     elif (vm.recovering or vm.current_attempt) and not has_failed:
         is_stuck = vm.report.state is VmState.FAILED
         ha_state, message = HaState.WAITING if is_stuck else HaState.FAILING_OVER, vm.report.message

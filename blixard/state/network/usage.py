@@ -118,3 +118,9 @@ def check(state: ClusterState, vm: VmRecord, old: VmRecord | None) -> None:
         if is_new and nic.network not in networks_on(state, state.nodes[vm.node]):
             message = f"network {nic.network} was changed concurrently"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
+
+
+def uplink_losses(state: ClusterState, node: str, vm: VmRecord) -> int:
+    """Return how often the least stable of a VM's networks has recently failed on a node."""
+    losses = state.health.get(node, HEALTHY).uplink_losses or {}
+    return max((losses.get(nic.network, 0) for nic in vm.spec.nics), default=0)

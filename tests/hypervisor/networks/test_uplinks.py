@@ -42,6 +42,9 @@ class Host:
     def problem(self) -> str:
         return availability.unavailable_networks(self._table).get("lan", "")
 
+    def lost_uplinks(self) -> list[str]:
+        return list(availability.lost_uplinks(self._table))
+
 
 @pytest.fixture
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Host]:
@@ -88,3 +91,16 @@ def test_a_loss_is_reported_although_the_history_cannot_be_written(host: Host) -
     assert not host.problem()
     host.ip("link delete eth1")
     assert host.problem()
+
+
+def test_guests_and_tunnels_lose_their_network_with_the_carrier(host: Host) -> None:
+    host.plug("eth1")
+    host.ip("link add eth2 up type veth peer peth2", "link set peth2 up")
+    host.ip("link add up0 link br1 up type macvlan")
+    tunnel_problem = UplinkMonitor(host.history, (), host.interfaces).tunnel_problem
+    devices = ("eth2", "br1", "up0")
+    wait_until(lambda: not any(map(tunnel_problem, devices)), "all devices are up")
+    assert not host.lost_uplinks()
+    host.ip("link set peth1 down", "link set peth2 down")
+    wait_until(lambda: all(map(tunnel_problem, devices)), "all devices are down")
+    assert host.lost_uplinks() == ["lan"]

@@ -18,6 +18,7 @@ MIXES: dict[str, dict[str, float]] = {
     "ha": {
         "create_with_ha": 40,
         "lose_armed_host": 6,
+        "lose_uplink": 1,
         "migrate": 4,
         "arm_ha": 5,
         "fail_over": 0.5,

@@ -9,8 +9,9 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.ha import HaMode
 from blixard.model.operation import OperationKind
-from blixard.model.vm import VmState
+from blixard.model.vm import NicSpec, VmSpec, VmState
 from blixard.reconcile.migration.deadlines import wait_message
 from blixard.state.activities.kinds import Activity
 from blixard.state.activities.traits import TRAITS
@@ -20,7 +21,7 @@ from tests.support.simulation.storage import RAFT_LOG
 from tests.system.lab.sequences.model import LOCAL_POOL, SHARED_POOL
 from tests.system.sim.cluster.actor import Actor, listed_in, require, step
 from tests.system.sim.cluster.checks.waiting import eventually
-from tests.system.sim.cluster.world import STORE
+from tests.system.sim.cluster.world import NETWORK, STORE
 
 _OUTAGE_SECONDS = (0.5, 3, 30, 65)
 """A node counts as unreachable after 20 s, and its VMs fail over after 50 s."""
@@ -158,6 +159,24 @@ def partition(actor: Actor) -> None:
         actor.keep_fault(*_OUTAGE_SECONDS)
         for other in others:
             network.repair(host.name, other)
+
+
+@step(0.3)
+def lose_uplink(actor: Actor) -> None:
+    """The guests' network fails on one host or on all hosts, once or repeatedly."""
+    vm = actor.vm(lambda vm: vm.spec.ha is HaMode.RESTART and vm.state is VmState.RUNNING)
+    if all(nic.network != NETWORK for nic in vm.spec.nics):
+        spec = VmSpec(name=vm.name, nics=(NicSpec(network=NETWORK),))
+        actor.tenant(vm.owner).update_vm(spec, update_mask=["nics"])
+    hosts = actor.world.hypervisors if actor.chance(0.2) else [vm.node]
+    faults = [actor.world.hypervisor_faults[host] for host in hosts]
+    losses = actor.pick((1, 1, 4))
+    actor.did(f"the uplink of {' and '.join(hosts)} fails, {losses} in a row")
+    for _ in range(losses):
+        for is_up in (False, True):
+            for host_faults in faults:
+                host_faults.has_uplink = lambda network, is_up=is_up: is_up
+            actor.keep_fault(*((6, 12) if is_up or losses > 1 else (20, 38, 50)))
 
 
 @step(0.15)
