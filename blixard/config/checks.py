@@ -9,11 +9,12 @@ from itertools import combinations
 
 from blixard.config.formats import FORMATS, is_unspecified, parse_bind_address, relay_origin
 from blixard.config.keys import format_value
-from blixard.config.settings import Migration, Settings
+from blixard.config.settings import Cluster, Migration, Settings
 
 # sockaddr_un.sun_path has 108 bytes, the last one for the terminating NUL (unix(7)).
 SOCKET_PATH_BYTES_MAX = 107
 RELAYS_MAX = 4
+STANDBY_ADDRESSES_MAX = 3
 
 
 @dataclass(frozen=True)
@@ -77,6 +78,7 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             ("backup.buckets", "backup.stores"),
             f"{format_value(store)} is also in backup.stores: give the bucket another name",
         )
+    yield from _standby_address_conflicts(settings.cluster)
     yield from _relay_conflicts(settings)
     yield from _etcd_conflicts(settings)
     yield from _unpaired("tls", settings.tls, "certificate_file", "key_file")
@@ -94,6 +96,35 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
                 f"the path {format_value(path)} is {length} bytes long; the limit for a socket "
                 f"path is {SOCKET_PATH_BYTES_MAX}",
             )
+
+
+def _standby_address_conflicts(cluster: Cluster) -> Iterator[Conflict]:
+    standby, key = cluster.standby_addresses, "cluster.standby_addresses"
+    if not standby:
+        return
+    if len(standby) > STANDBY_ADDRESSES_MAX:
+        yield Conflict((key,), f"too many addresses: list at most {STANDBY_ADDRESSES_MAX}")
+    # A detected address follows the routes, so it would change when the preferred network fails.
+    if not cluster.advertise_address:
+        yield Conflict(
+            (key, "cluster.advertise_address"),
+            "requires a preferred address: set cluster.advertise_address",
+        )
+    addresses = (cluster.advertise_address, *standby)
+    for address in sorted({address for address in standby if addresses.count(address) > 1}):
+        yield Conflict(
+            (key, "cluster.advertise_address"),
+            f"{format_value(address)} is listed twice: give one address for each network",
+        )
+    host, port = parse_bind_address(cluster.bind_address)
+    has_ipv6 = any(address.startswith("[") for address in standby)
+    if not is_unspecified(host) or (has_ipv6 and ":" not in host):
+        wildcard = "[::]" if has_ipv6 or ":" in host else "0.0.0.0"  # noqa: S104 - only advice
+        yield Conflict(
+            (key, "cluster.bind_address"),
+            "the cluster listener does not accept connections at these addresses: set "
+            f'cluster.bind_address to "{wildcard}:{port}"',
+        )
 
 
 def _relay_conflicts(settings: Settings) -> Iterator[Conflict]:

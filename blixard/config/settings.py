@@ -743,6 +743,14 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
             form="address?",
         ),
     ] = ""
+    standby_addresses: Annotated[
+        tuple[str, ...],
+        _meta(
+            "Addresses of the cluster listener on further networks, at most three. Other members "
+            "try them in order while advertise_address fails.",
+            form="address",
+        ),
+    ] = ()
     join: Annotated[
         tuple[str, ...],
         _meta(

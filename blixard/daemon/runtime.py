@@ -298,6 +298,7 @@ class NodeRuntime:
             membership=membership,
             changed_addresses=peers.changed_addresses,
             own_paths=peers.own_paths,
+            standby_addresses=node.settings.cluster.standby_addresses,
         )
         self.cluster_loops = LeaderLoops(
             member_ports,

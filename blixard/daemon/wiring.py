@@ -251,8 +251,8 @@ class Daemon:
     def _certificate_names(self) -> tuple[str, ...]:
         """Return the names by which members and clients reach this node, without duplicates."""
         cluster = self.settings.cluster
-        addresses = filter(None, (cluster.advertise_address, cluster.bind_address))
-        own_hosts = (parse_bind_address(address)[0] for address in addresses)
+        addresses = (cluster.advertise_address, *cluster.standby_addresses, cluster.bind_address)
+        own_hosts = (parse_bind_address(address)[0] for address in addresses if address)
         configured = (
             *(name for name in own_hosts if not is_unspecified(name)),
             *self.settings.tls.extra_names,

@@ -101,7 +101,8 @@ class Member(Value, frozen=True):
     member lacks. `clock` is None if the responding node does not know the skew. `witness` is true
     for a member that only votes and runs no VMs. `peer_id` is the member's public key. `relays` are
     the URLs of relay servers that forward traffic to that peer ID. `no_tcp_path_to` names the nodes
-    that the member cannot migrate or replicate VMs to, for lack of a direct TCP path.
+    that the member cannot migrate or replicate VMs to, for lack of a direct TCP path. Other nodes
+    reach the member at `address`, or at one of the `standby_addresses` if `address` fails.
     """
 
     name: str = ""
@@ -119,6 +120,7 @@ class Member(Value, frozen=True):
     peer_id: str = ""
     relays: tuple[str, ...] = ()
     no_tcp_path_to: tuple[str, ...] = ()
+    standby_addresses: tuple[str, ...] = ()
 
 
 class Enrolment(Value, frozen=True):

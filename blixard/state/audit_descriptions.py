@@ -249,10 +249,11 @@ def admit_member_fields(
 def change_member_fields(
     before: ClusterState, command: c.Command, body: c.ChangeMember
 ) -> tuple[str, ...]:
-    """Return the new role, and markers if the address or `paths` (peer ID and relays) changed."""
+    """Return the new role, and markers if addresses or `paths` (peer ID and relays) changed."""
     role = () if body.role is None else (f"role={body.role.value}",)
     address = () if body.address is None else ("address",)
-    return (*role, *address, *(() if body.paths is UNSET else ("paths",)))
+    standby = () if body.standby_addresses is UNSET else ("standby_addresses",)
+    return (*role, *address, *standby, *(() if body.paths is UNSET else ("paths",)))
 
 
 def remove_member_fields(

@@ -4,6 +4,9 @@ The members table in the replicated cluster state lists each node's address. A n
 has changed cannot always update the table. An update needs a quorum, and the cluster may have no
 quorum while that node is unreachable. The node can still connect to the others, authenticate with
 its certificate, and announce its new address.
+
+The table can also list standby addresses on other networks. `blixard.transport.strategy.addresses`
+selects one of them while the preferred address fails.
 """
 
 from __future__ import annotations
@@ -19,9 +22,16 @@ class AddressBook:
     called when a node was reached at an address that the table does not list.
 
     :param registered: returns a node's address in the replicated table, or '' if there is none.
+    :param standby: returns a node's standby addresses in the replicated table.
     """
 
-    def __init__(self, registered: Callable[[int], str]) -> None:
+    def __init__(
+        self,
+        registered: Callable[[int], str],
+        standby: Callable[[int], tuple[str, ...]] = lambda member: (),
+    ) -> None:
+        self._standby = standby
+        self._selected_standby: dict[int, str] = {}
         self.on_unregistered: Callable[[], None] = lambda: None
         self._confirmed: dict[int, str] = {}
         self._registered = registered
@@ -32,13 +42,26 @@ class AddressBook:
 
     def find(self, member: int) -> str:
         """Return the address at which to try a node now, or '' if none is known."""
-        registered = self._refresh_registered(member)
-        announced = self._announced.get(member, "")
-        return (
-            announced
-            if announced and (member in self._prefer_announced or not registered)
-            else registered
-        )
+        return self._standby_in_use(member) or self._preferred(member)
+
+    def candidates(self, member: int) -> tuple[str, ...]:
+        """Return a node's preferred address, followed by its standby addresses."""
+        return tuple(dict.fromkeys((self._preferred(member), *self._standby(member))))
+
+    def select(self, member: int, address: str) -> None:
+        """Use this one of the node's `candidates` from now on."""
+        if address == self._preferred(member):
+            self._selected_standby.pop(member, None)
+        else:
+            self._selected_standby[member] = address
+
+    def standby_addresses_in_use(self) -> dict[int, str]:
+        """Return the standby addresses that replace a preferred address, by node number."""
+        return {
+            member: address
+            for member in tuple(self._selected_standby)
+            if (address := self._standby_in_use(member))
+        }
 
     def record_announced(self, member: int, address: str) -> None:
         """Record an address announced by the authenticated node or by an administrator."""
@@ -50,7 +73,7 @@ class AddressBook:
 
     def record_unreachable(self, member: int, address: str) -> None:
         """Record that the node was not found at `address`, and switch to the other address."""
-        if member in self._announced and self.find(member) == address:
+        if member in self._announced and self._preferred(member) == address:
             self._prefer_announced ^= {member}
 
     def record_reached(self, member: int, address: str) -> None:
@@ -79,6 +102,23 @@ class AddressBook:
         self._last_registered.pop(member, None)
         self._announced.pop(member, None)
         self._prefer_announced.discard(member)
+        self._selected_standby.pop(member, None)
+
+    def _preferred(self, member: int) -> str:
+        registered = self._refresh_registered(member)
+        announced = self._announced.get(member, "")
+        return (
+            announced
+            if announced and (member in self._prefer_announced or not registered)
+            else registered
+        )
+
+    def _standby_in_use(self, member: int) -> str:
+        selected = self._selected_standby.get(member, "")
+        if selected and selected not in self.candidates(member)[1:]:
+            del self._selected_standby[member]
+            return ""
+        return selected
 
     def _refresh_registered(self, member: int) -> str:
         registered = self._registered(member)

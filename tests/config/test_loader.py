@@ -508,3 +508,23 @@ def test_deprecated_value_is_accepted_with_a_warning(file: Path) -> None:
     assert result.settings.consensus.engine == "single"
     (warning,) = result.warnings
     assert warning.startswith(f'{file}:2: consensus.engine = "single" was renamed to "raft"')
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"cluster.advertise_address": ""}, "set cluster.advertise_address"),
+        ({"cluster.standby_addresses": "192.0.2.1:7002"}, "is listed twice"),
+        ({"cluster.standby_addresses": "a:1,b:1,c:1,d:1"}, "list at most 3"),
+        ({"cluster.bind_address": "192.0.2.1:7102"}, 'cluster.bind_address to "0.0.0.0:7102"'),
+        ({"cluster.standby_addresses": "[2001:db8::1]:7002"}, 'bind_address to "[::]:7002"'),
+    ],
+)
+def test_standby_addresses_must_be_usable(changes: dict[str, str], message: str) -> None:
+    flags = {
+        "cluster.advertise_address": "192.0.2.1:7002",
+        "cluster.standby_addresses": "198.51.100.1:7002",
+    }
+    assert load_settings(flags=flags).settings.cluster.standby_addresses == ("198.51.100.1:7002",)
+    (problem,) = problems(flags=flags | changes)
+    assert message in problem

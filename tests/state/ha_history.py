@@ -106,6 +106,8 @@ def _members(log: Log) -> None:
     log.refuse(c.ChangeMember(name="w", role=MemberRole.AGENT))
     paths = MemberPaths(peer_id="cd" * 32, relays=("https://relay",), tcp_unreachable=(100,))
     log.accept(c.ChangeMember(name="h1", paths=paths), "h1")
+    for standby_addresses in (("h1.second:7002", "h1.third:7002"), (), ("h1.second:7002",)):
+        log.accept(c.ChangeMember(name="h1", standby_addresses=standby_addresses), "h1")
 
 
 def _bmcs(log: Log) -> None:

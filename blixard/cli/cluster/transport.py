@@ -31,8 +31,9 @@ async def status(session: Session, name: Name = "") -> None:
     """Show the transports from a node to the other nodes.
 
     The output shows which transports (gRPC and QUIC) work, and counts their calls since the node's
-    daemon started. If a node has a relay, the output also shows the path to each node: direct or
-    through a relay. For the ports that the transports need, see docs/operations/firewall.md.
+    daemon started. It lists the nodes that are currently reached at a standby address. If a node
+    has a relay, the output also shows the path to each node: direct or through a relay. For the
+    ports that the transports need, see docs/operations/firewall.md.
 
     Examples:
         blixard transport status node2
@@ -50,6 +51,9 @@ def _format_status(reply: TransportStatusReply) -> str:
         parts.append(_link_table(reply.links))
     else:
         parts.append("this node has not called another node yet\n")
+    if reply.standby_addresses_in_use:
+        rows = sorted(reply.standby_addresses_in_use.items())
+        parts.append(table(("TO", "STANDBY ADDRESS IN USE"), rows))
     if reply.relays:
         parts.append(_relay_table(reply.relays))
     if reply.paths:

@@ -43,7 +43,7 @@ def members_details(reply: ListMembersReply, found: ListProblemsReply) -> str:
                 member.state.value.replace("_", " "),
                 str(member.missing_entries or ""),
                 format_skew(member.clock),
-                member.address,
+                ", ".join((member.address, *member.standby_addresses)),
                 member.version,
                 format_time(member.joined_at_ms),
             )

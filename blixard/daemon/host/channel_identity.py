@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections.abc import Awaitable, Callable
 
 from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.dataplane.channel.identity import Credentials, Peer
@@ -15,6 +16,14 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRecord
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
+
+FindAddress = Callable[[MemberRecord], Awaitable[str]]
+"""Returns the cluster address, ``HOST:PORT``, at which to connect to a member."""
+
+
+async def preferred_address(member: MemberRecord) -> str:
+    """Implement `FindAddress` without regard to standby addresses."""
+    return member.address
 
 
 def peer_identity(cluster_id: str, member: MemberRecord) -> Peer:
@@ -52,15 +61,15 @@ def advertised_host(address: str) -> str:
     return "" if is_unspecified(host) else host
 
 
-async def resolve_host(advertised: str, member: MemberRecord) -> str:
+async def resolve_host(advertised: str, member: MemberRecord, find_address: FindAddress) -> str:
     """Resolve a member's advertised host to an IP address.
 
     The daemon resolves the name, because its helper processes do not use DNS.
 
-    :param advertised: the host that the member advertised, or '' to use `member.address`.
+    :param advertised: the host that the member advertised, or '' to use its cluster address.
     :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
     """
-    host = advertised or member.address.rpartition(":")[0].strip("[]")
+    host = advertised or (await find_address(member)).rpartition(":")[0].strip("[]")
     try:
         address_infos = await asyncio.get_running_loop().getaddrinfo(
             host, 0, type=socket.SOCK_STREAM

@@ -14,7 +14,12 @@ from collections.abc import AsyncGenerator, Callable
 import structlog
 
 from blixard.config.settings import Settings
-from blixard.daemon.host.channel_identity import advertised_host, channel_credentials, listen
+from blixard.daemon.host.channel_identity import (
+    FindAddress,
+    advertised_host,
+    channel_credentials,
+    listen,
+)
 from blixard.daemon.images.transport import ImageRequestHandler, ImageStreams, PeerImageTransport
 from blixard.images.mover import messages as m
 from blixard.images.mover.client import MoverClient
@@ -81,6 +86,7 @@ class ImageSharing:
         streams: ImageStreams,
         *,
         state: Callable[[], ClusterState],
+        find_address: FindAddress,
         metrics: ImageTransferMetrics,
         on_failure: Callable[[BaseException], None],
     ) -> None:
@@ -98,6 +104,7 @@ class ImageSharing:
                 self._member_by_name,
                 node=identity.name,
                 host=advertised_host(self._settings.bind_address),
+                find_address=find_address,
             ),
             observer=metrics,
             on_failure=on_failure,
@@ -107,6 +114,7 @@ class ImageSharing:
             self.transfers.supervisor,
             host=advertised_host(self._settings.bind_address),
             member=self._member_by_id,
+            find_address=find_address,
         ).serve_request
 
     async def update_credentials(self, credentials: NodeCredentials) -> None:

@@ -26,7 +26,12 @@ import structlog
 from msgspec import UNSET
 
 from blixard.aiokit.tasks import spawn
-from blixard.daemon.host.channel_identity import peer_identity, resolve_host
+from blixard.daemon.host.channel_identity import (
+    FindAddress,
+    peer_identity,
+    preferred_address,
+    resolve_host,
+)
 from blixard.dataplane.channel.tickets import TICKET_BYTES
 from blixard.images.blobs.layout import check_sha256
 from blixard.images.mover.ports import ChannelOffer, ReverseChannel
@@ -94,7 +99,9 @@ class PeerImageTransport:
         *,
         node: str = "",
         host: str = "",
+        find_address: FindAddress = preferred_address,
     ) -> None:
+        self._find_address = find_address
         self._cluster_id = cluster_id
         self._streams = streams
         self._member = member
@@ -117,7 +124,9 @@ class PeerImageTransport:
             raise BlixardError(
                 Code.UNAVAILABLE, f"{peer} sent an invalid reply: {error}"
             ) from error
-        return await _resolve_offer(self._cluster_id, member, offer) if offer.port else None
+        if not offer.port:
+            return None
+        return await _resolve_offer(self._cluster_id, member, offer, self._find_address)
 
     async def request_reverse_channel(
         self, peer: str, sha256: str, *, port: int, ticket: bytes, subject: str
@@ -198,7 +207,9 @@ class ImageRequestHandler:
         *,
         host: str,
         member: Callable[[int], MemberRecord | None],
+        find_address: FindAddress = preferred_address,
     ) -> None:
+        self._find_address = find_address
         self._cluster_id = cluster_id
         self._supervisor = supervisor
         self._host = host
@@ -220,7 +231,7 @@ class ImageRequestHandler:
         check_sha256(request.sha256)
         if (reverse := request.reverse) is not None:
             check_sha256(request.subject)
-            offer = await _resolve_offer(self._cluster_id, member, reverse)
+            offer = await _resolve_offer(self._cluster_id, member, reverse, self._find_address)
             await self._supervisor.dial_and_serve(offer, request.subject, request.sha256)
             yield b""
             return
@@ -249,9 +260,10 @@ class ImageRequestHandler:
 
 
 async def _resolve_offer(
-    cluster_id: str, member: MemberRecord, offer: _ChannelOffer
+    cluster_id: str, member: MemberRecord, offer: _ChannelOffer, find_address: FindAddress
 ) -> ChannelOffer:
-    host, identity = await resolve_host(offer.host, member), peer_identity(cluster_id, member)
+    host = await resolve_host(offer.host, member, find_address)
+    identity = peer_identity(cluster_id, member)
     return ChannelOffer(peer=identity, host=host, port=offer.port, ticket=offer.ticket)
 
 

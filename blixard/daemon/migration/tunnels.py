@@ -13,10 +13,12 @@ from functools import partial
 
 from blixard.config.settings import Settings
 from blixard.daemon.host.channel_identity import (
+    FindAddress,
     advertised_host,
     channel_credentials,
     listen,
     peer_identity,
+    preferred_address,
     resolve_host,
 )
 from blixard.daemon.migration import sockets as tunnel_sockets
@@ -64,7 +66,9 @@ class MigrationTunnels:
         member: Callable[[str], MemberRecord | None],
         observer: Observer,
         on_failure: Callable[[BaseException], None],
+        find_address: FindAddress = preferred_address,
     ) -> None:
+        self._find_address = find_address
         self._address = settings.migration.bind_address
         self._vm_settings = settings.vm
         self._identity = identity
@@ -140,7 +144,7 @@ class MigrationTunnels:
 
     async def resolve(self, node: str, advertised: str) -> str:
         """Return the IP address at which a member accepts migrations. Raises UNAVAILABLE."""
-        return await resolve_host(advertised, self._require_member(node))
+        return await resolve_host(advertised, self._require_member(node), self._find_address)
 
     def tls_contexts(self) -> TlsContexts:
         """Return TLS contexts that present this node's current certificate."""

@@ -42,7 +42,6 @@ class PeerCalls:
     :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
     :param relay: the QUIC transport that is used if this node or the other member has a relay.
     :param address: this node's peer address, ``HOST:PORT``.
-    :param address_of: maps a member ID to ``HOST:PORT``, or to '' if unknown.
     :param name_of: maps a member ID to the member's name.
     """
 
@@ -56,12 +55,13 @@ class PeerCalls:
         relay: RelayTransport,
         incarnation: int,
         address: str,
-        address_of: Callable[[int], str],
         name_of: Callable[[int], str],
         metrics: TransportMetrics,
     ) -> None:
         self._identity = identity
         self._metrics = metrics
+        self._addresses = grpc.addresses
+        self._name_of = name_of
         self._quic: QuicPeers | None = None
         self._relay = relay
         self._grpc_streams = grpc.streams
@@ -75,9 +75,17 @@ class PeerCalls:
                 credentials,
                 incarnation=incarnation,
                 address=address,
-                find_address=address_of,
+                find_address=grpc.selector.use,
             )
-        self.peers = PeerRouter(rules, transports, name_of=name_of, metrics=metrics, relayed=relay)
+            grpc.selector.on_switch.append(self._quic.on_switch)
+        self.peers = PeerRouter(
+            rules,
+            transports,
+            name_of=name_of,
+            metrics=metrics,
+            relayed=relay,
+            selector=grpc.selector,
+        )
         streams_by_kind: dict[TransportKind, PeerStreams] = {
             TransportKind.GRPC: grpc.streams,
             TransportKind.IROH: StreamsByMember(relay.is_relayed, relay, self._quic or relay),
@@ -112,6 +120,10 @@ class PeerCalls:
             peer_id=self._relay.peer_id,
             relays=self._relay.relay_status(),
             paths=self._relay.path_status(),
+            standby_addresses_in_use={
+                self._name_of(member): address
+                for member, address in self._addresses.standby_addresses_in_use().items()
+            },
         )
 
     def image_streams(self) -> tuple[tuple[Carrier, PeerStreams], ...]:

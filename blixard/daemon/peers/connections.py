@@ -59,6 +59,7 @@ from blixard.transport.admission import Admission
 from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
 from blixard.transport.grpc.peer.handshakes import FIRST_CALL_SECONDS
 from blixard.transport.peer_streams import ServeStream
+from blixard.transport.strategy.addresses import CHECK_SECONDS
 
 if TYPE_CHECKING:
     from blixard.daemon.peers.quic import QuicListener
@@ -145,6 +146,8 @@ class PeerConnections:
             PeerCallbacks(
                 is_member=self._is_member,
                 address=self._address_of,
+                standby_addresses=self._standby_addresses_of,
+                name=self._name_of,
                 on_refusal=self._count_refusal,
                 is_relayed=self._is_relayed,
                 has_recent_join=self._has_recent_join,
@@ -169,7 +172,6 @@ class PeerConnections:
             relay=self.relay,
             incarnation=self._incarnation,
             address=self.address,
-            address_of=self.grpc_network.addresses.find,
             name_of=self._name_of,
             metrics=node.metrics.transports,
         )
@@ -178,6 +180,7 @@ class PeerConnections:
             self._identity,
             credentials,
             member=self._member_by_name,
+            find_address=self._data_channel_address,
             observer=node.metrics.migrations,
             on_failure=node.on_failure,
         )
@@ -206,6 +209,7 @@ class PeerConnections:
             credentials,
             self._calls.image_streams_to,
             state=lambda: self._node.state,
+            find_address=self._data_channel_address,
             metrics=self._node.metrics.image_transfers,
             on_failure=self._node.on_failure,
         )
@@ -287,6 +291,20 @@ class PeerConnections:
             deadline=asyncio.get_running_loop().time() + CALL_TIMEOUT_SECONDS,
         )
         return await self._calls.peers.unary(member_id, call)
+
+    async def call_peer_at(
+        self, node: str, address: str, request: Value, *, timeout_seconds: float
+    ) -> Value:
+        """Send a request to one address of another node, over gRPC and without a fallback."""
+        if not (member_id := self._member_id_of(node)):
+            raise BlixardError(Code.UNAVAILABLE, f"node {node} is not a member of the cluster")
+        endpoint = self.grpc_network.endpoint_at(member_id, address)
+        rpc = _METHOD_BY_REQUEST[type(request)]
+        return await endpoint.unary(rpc, request, timeout=timeout_seconds)
+
+    def address_in_use(self, node: str) -> str:
+        """Return the ``HOST:PORT`` at which this node currently reaches another node, or ''."""
+        return self.grpc_network.addresses.find(self._member_id_of(node))
 
     def set_peer_address(self, member: int, address: str) -> None:
         """Use this address for the member from now on."""
@@ -410,6 +428,17 @@ class PeerConnections:
         return self._missed_members.address_of(member_id) or self._initial_addresses.get(
             member_id, ""
         )
+
+    def _standby_addresses_of(self, member_id: int) -> tuple[str, ...]:
+        member = self._node.state.member_by_id(member_id)
+        if member is not None:
+            return member.addresses[1:]
+        return self._missed_members.standby_addresses_of(member_id)
+
+    async def _data_channel_address(self, member: MemberRecord) -> str:
+        network = self.grpc_network
+        await network.selector.verify(member.id, max_age=CHECK_SECONDS, timeout_seconds=None)
+        return network.addresses.standby_addresses_in_use().get(member.id, member.address)
 
     def _any_peer_host(self) -> str | None:
         """Return the host of another member, or None."""

@@ -38,6 +38,11 @@ class MissedMembers:
         member = self._listed.get(member_id)
         return "" if member is None else member.address
 
+    def standby_addresses_of(self, member_id: int) -> tuple[str, ...]:
+        """Return the standby addresses of a listed member."""
+        member = self._listed.get(member_id)
+        return () if member is None else member.standby_addresses
+
     async def run(
         self,
         members_to_ask: Callable[[], Iterable[str]],

@@ -425,15 +425,17 @@ class AdmitMember(Value, frozen=True, tag="admit_member"):
 
 
 class ChangeMember(Value, frozen=True, tag="change_member"):
-    """Changes a member's role, address or paths. A field that is None or unset is left unchanged.
+    """Changes a member's role, addresses or paths. A field that is None or unset is unchanged.
 
-    `paths` holds the member's peer ID and relays, and requires `RELAY_LEVEL`.
+    `paths` holds the member's peer ID and relays, and requires `RELAY_LEVEL`. `standby_addresses`
+    requires `STANDBY_ADDRESSES_LEVEL`.
     """
 
     name: str
     role: MemberRole | None = None
     address: str | None = None
     paths: MemberPaths | UnsetType = UNSET
+    standby_addresses: tuple[str, ...] | UnsetType = UNSET
 
 
 class RemoveMember(Value, frozen=True, tag="remove_member"):

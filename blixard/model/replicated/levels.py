@@ -6,6 +6,8 @@ level once every node supports it. Each ``..._LEVEL`` constant is the first leve
 
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
+STANDBY_ADDRESSES_LEVEL = 23
+"""Feature level from which a member's record has its standby addresses."""
 MEMBERS_LEVEL = 3
 """Feature level from which the state records the members and the active feature level."""
 TENANTS_LEVEL = 4

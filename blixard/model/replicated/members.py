@@ -53,7 +53,8 @@ class MemberRecord(Value, frozen=True):
 
     `id` is its Raft ID, from 1 to 2**53 - 1, generated when it joined and never reused. `role` is
     the desired role, and the leader changes the Raft configuration to match it. `address` is the
-    ``HOST:PORT`` at which other members reach it.
+    ``HOST:PORT`` at which other members reach it. If that address fails, they try the
+    `standby_addresses` in order.
 
     `witness` is set for a member that only votes. A witness has no hypervisor, no CA key and no key
     for secrets. The nodes table has no record of a witness, so no VM or replica can be placed
@@ -82,6 +83,12 @@ class MemberRecord(Value, frozen=True):
         return self.role is MemberRole.VOTER and not self.is_witness
 
     paths: MemberPaths | UnsetType = UNSET
+    standby_addresses: tuple[str, ...] | UnsetType = UNSET
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The member's cluster addresses, in order of preference."""
+        return (self.address, *(self.standby_addresses or ()))
 
     @property
     def peer_id(self) -> str:

@@ -162,7 +162,10 @@ class GetTransportStatusRequest(Value, frozen=True):
 
 
 class TransportStatusReply(Value, frozen=True):
-    """A member's transport settings, link states, call statistics, relays and paths."""
+    """A member's transport settings, link states, call statistics, relays and paths.
+
+    `standby_addresses_in_use` has the nodes that the member currently reaches at a standby address.
+    """
 
     name: str = ""
     mode: TransportMode = TransportMode.GRPC
@@ -174,6 +177,7 @@ class TransportStatusReply(Value, frozen=True):
     peer_id: str = ""
     relays: tuple[RelayConnection, ...] = ()
     paths: tuple[PeerPath, ...] = ()
+    standby_addresses_in_use: dict[str, str] = {}
 
 
 class LocateMemberRequest(Value, frozen=True):

@@ -22,7 +22,13 @@ from blixard.aiokit.watermark import Watch
 from blixard.consensus.core.messages import ConfChange
 from blixard.consensus.raft.membership import Membership
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import PLACEMENT_LEVEL, RELAY_LEVEL, Body, ChangeMember
+from blixard.model.replicated.commands import (
+    PLACEMENT_LEVEL,
+    RELAY_LEVEL,
+    STANDBY_ADDRESSES_LEVEL,
+    Body,
+    ChangeMember,
+)
 from blixard.model.replicated.members import MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import Outcome
 from blixard.reconcile.cluster.members import (
@@ -42,7 +48,9 @@ POLL_SECONDS = 0.5
 
 @dataclass(frozen=True, kw_only=True)
 class MemberPorts:
-    """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
+    """The dependencies of `MemberLoop`.
+
+    Other nodes reach this node at `address`, or else at one of the `standby_addresses`.
 
     `changed_addresses` maps member IDs to new addresses. A member is included if this node has seen
     the member at an address that differs from the members table. `own_paths` returns this node's
@@ -59,6 +67,7 @@ class MemberPorts:
     membership: Membership
     changed_addresses: Callable[[], Mapping[int, str]] = dict
     own_paths: Callable[[], MemberPaths | None] = lambda: None
+    standby_addresses: tuple[str, ...] = ()
 
 
 class MemberLoop:
@@ -127,6 +136,10 @@ class MemberLoop:
             await ports.propose(ChangeMember(name=ports.node, address=self._address))
         if own is not None and (paths := self._own_paths()) is not UNSET and own.paths != paths:
             await ports.propose(ChangeMember(name=ports.node, paths=paths))
+        standby = ports.standby_addresses
+        has_level = ports.state().level >= STANDBY_ADDRESSES_LEVEL
+        if own is not None and has_level and own.addresses[1:] != standby:
+            await ports.propose(ChangeMember(name=ports.node, standby_addresses=standby))
         if ports.changed_addresses():
             await self._report_changed_addresses()
         while ports.membership.status().is_leader:

@@ -106,7 +106,7 @@ class ClusterNetworkView:
 def protected_destinations(state: ClusterState) -> tuple[str, ...]:
     """Return the IPv4 addresses, subnets and host names that no gateway routes to."""
     endpoints = (
-        *(member.address for member in state.members.values()),
+        *(address for member in state.members.values() for address in member.addresses),
         *(bmc.settings.address for bmc in state.bmcs.values()),
         *(monitor for pool in state.pools.values() for monitor in pool.spec.ceph_monitors or ()),
     )

@@ -134,6 +134,6 @@ def as_lock_wait(ports: ReconcilePorts, vm: VmRecord, error: BlixardError) -> Bl
 
 def _describe_host(state: ClusterState, address: str) -> str:
     for member in state.members.values():
-        if urlsplit(f"//{member.address}").hostname == address:
+        if any(urlsplit(f"//{known}").hostname == address for known in member.addresses):
             return f"node {member.name} ({address})"
     return f"host {address}"

@@ -44,6 +44,7 @@ def member_views(
                 peer_id=record.peer_id,
                 relays=record.relays,
                 no_tcp_path_to=tuple(nodes_without_path(state, record.name)),
+                standby_addresses=record.addresses[1:],
             )
         )
     return tuple(views)

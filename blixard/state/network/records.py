@@ -143,7 +143,8 @@ def _used_addresses(state: ClusterState, except_network: str) -> Iterator[tuple[
         if subnet := state.nodes[name].nat_subnet:
             yield f"the subnet of network nat on node {name}", subnet
     for member in state.members_sorted():
-        yield f"the address of node {member.name}", member.address.rpartition(":")[0]
+        for address in member.addresses:
+            yield f"the address of node {member.name}", address.rpartition(":")[0]
 
 
 def _describe(vms: Sequence[VmRecord]) -> str:

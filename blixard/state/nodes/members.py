@@ -69,7 +69,7 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> RuleResult:
-    """Change a member's role, address or network paths."""
+    """Change a member's role, addresses or network paths."""
     member = _require_member(state, body.name)
     if body.role is not None and body.role is not member.role:
         if body.role is MemberRole.VOTER:
@@ -82,6 +82,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Rul
         member = replace(member, address=body.address)
     if body.paths is not UNSET:
         member = replace(member, paths=body.paths)
+    if body.standby_addresses is not UNSET:
+        member = replace(member, standby_addresses=body.standby_addresses or UNSET)
     return _put(state, member)
 
 

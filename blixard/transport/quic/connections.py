@@ -51,7 +51,11 @@ class ConnectionPool:
                 task = spawn(self._connect(alpn), name=f"connect {alpn}", on_failure=_ignore_error)
                 self._connecting[alpn] = task
             # All waiters share the attempt, so one waiter's cancellation must not cancel it.
-            await asyncio.shield(task)
+            await asyncio.wait({task})
+            if task.cancelled():
+                error = unavailable(self.target, "the connection was closed")
+                raise NotSent(error.code, error.message)
+            task.result()
 
     def close(self) -> None:
         """Close all connections and end their calls."""

@@ -51,6 +51,7 @@ class QuicPeers:
         self._engine = engine or QuicEngine(credentials)
         self._describe = describe
         self._pools: dict[int, tuple[str, ConnectionPool]] = {}
+        self._replaced_pools: dict[int, ConnectionPool] = {}
 
     def endpoint(self, to: int, call: Call | None) -> QuicClient:
         """Return an endpoint that calls node `to` on behalf of the client that made `call`.
@@ -91,15 +92,27 @@ class QuicPeers:
         """Advertise a new address for this node, starting with the next peer stream."""
         self._address = address
 
+    def on_switch(self, member: int, has_failed: bool) -> None:
+        """Replace the connections to a node.
+
+        Calls at a failed address end at once. Other calls may continue until the next switch.
+        """
+        _, connections = (None, None) if has_failed else self._pools.pop(member, ("", None))
+        self.forget(member)
+        if connections is not None:
+            self._replaced_pools[member] = connections
+
     def forget(self, member: int) -> None:
         """End all calls to a node."""
+        if (replaced := self._replaced_pools.pop(member, None)) is not None:
+            replaced.close()
         _, connections = self._pools.pop(member, ("", None))
         if connections is not None:
             connections.close()
 
     def disconnect(self) -> None:
         """End all calls. The next call connects again."""
-        for member in tuple(self._pools):
+        for member in {*self._pools, *self._replaced_pools}:
             self.forget(member)
 
     async def close(self) -> None:

@@ -29,6 +29,9 @@ class CallAttempts:
         self._request_id = request_id
         self._deadline = deadline_after(seconds)
         self._group = method.group
+        self._tried_addresses: set[str] = set()
+        self.address = ""
+        """The node's address for the current attempt."""
         self._preferred = links.preferred(self._group)
         self._remaining = list(links.healthy_first(self._preferred, method.service))
         if not self._remaining:
@@ -50,10 +53,13 @@ class CallAttempts:
         Some calls cannot be retried: uploads, and calls that change the remote node's local,
         unreplicated state (`Effect.LOCAL`). For those calls, the transport is probed even after a
         recent reply. The last remaining transport is never probed, because there is no alternative.
+        The address of a node with standby addresses is probed first, by the same rules.
         """
         link = self._links[self._remaining.pop(0)]
         cannot_retry = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD
         max_age = 0.0 if cannot_retry else link.timeouts.fresh_seconds
+        self.address = await self._verified_address(max_age)
+        self._tried_addresses.add(self.address)
         while self._remaining and not await link.is_usable(
             max_age=max_age, timeout_seconds=self.seconds_left()
         ):
@@ -61,17 +67,28 @@ class CallAttempts:
         self._links.count_selection(link.kind, self._preferred, self._group)
         return Attempt(link, self._links, self._method)
 
-    def should_retry(self, error: Unreachable, *, streamed: bool) -> bool:
-        """Return whether to retry the call after a transport failure."""
-        if isinstance(error, NotSent) and not streamed:
-            return bool(self._remaining)
-        return self.can_retry(streamed=streamed)
+    async def should_retry(self, error: Unreachable, *, streamed: bool) -> bool:
+        """Return whether to retry the call after a transport failure.
+
+        If the node turns out to answer at another address, each transport gets a new attempt.
+        """
+        is_unsent = isinstance(error, NotSent) and not streamed
+        if not (is_unsent or self._is_retryable(streamed=streamed)):
+            return False
+        if await self._verified_address(0.0) not in self._tried_addresses:
+            self._remaining = list(self._links.healthy_first(self._preferred, self._method.service))
+        return bool(self._remaining)
 
     def can_retry(self, *, streamed: bool) -> bool:
         """Return whether the call is safe to retry and another transport remains."""
-        return bool(self._remaining) and is_retryable(
-            self._method.effect, request_id=self._request_id, streamed=streamed
-        )
+        return bool(self._remaining) and self._is_retryable(streamed=streamed)
+
+    def _is_retryable(self, *, streamed: bool) -> bool:
+        return is_retryable(self._method.effect, request_id=self._request_id, streamed=streamed)
+
+    async def _verified_address(self, max_age: float) -> str:
+        address = self._links.address
+        return await address.verified(max_age=max_age, timeout_seconds=self.seconds_left())
 
 
 class Attempt:

@@ -26,8 +26,8 @@ class FallbackEndpoint:
     If a transport fails during a call, the call is retried on the next transport when that is safe.
     Otherwise the caller gets the error, and the next call uses the other transport.
 
-    :param open_endpoint: returns the endpoint for a transport. Called once per transport that is
-        used.
+    :param open_endpoint: returns the endpoint for a transport. Called once for each transport and
+        address that is used.
     """
 
     def __init__(
@@ -35,7 +35,7 @@ class FallbackEndpoint:
     ) -> None:
         self._links = links
         self._open_endpoint = open_endpoint
-        self._endpoints: dict[TransportKind, Endpoint] = {}
+        self._endpoints: dict[tuple[TransportKind, str], Endpoint] = {}
 
     async def unary(
         self,
@@ -53,7 +53,7 @@ class FallbackEndpoint:
         attempts = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
         while True:
             attempt = await attempts.next_attempt()
-            endpoint = self._endpoint(attempt.link.kind)
+            endpoint = self._endpoint(attempt.link.kind, attempts.address)
             try:
                 with attempt:
                     reply = endpoint.unary(
@@ -67,7 +67,8 @@ class FallbackEndpoint:
                         return await await_while_reachable(attempt.link, reply)
                     return await reply
             except Unreachable as error:
-                if not attempts.should_retry(error, streamed=sent is not None and sent.started):
+                streamed = sent is not None and sent.started
+                if not await attempts.should_retry(error, streamed=streamed):
                     raise
 
     async def stream(
@@ -87,7 +88,7 @@ class FallbackEndpoint:
         yielded = False
         while True:
             attempt = await attempts.next_attempt()
-            items = self._endpoint(attempt.link.kind).stream(
+            items = self._endpoint(attempt.link.kind, attempts.address).stream(
                 method, request, request_id=request_id, timeout=attempts.seconds_left(), inputs=sent
             )
             try:
@@ -99,7 +100,7 @@ class FallbackEndpoint:
                             yield item
                 return
             except Unreachable as error:
-                if not attempts.should_retry(
+                if not await attempts.should_retry(
                     error, streamed=yielded or (sent is not None and sent.started)
                 ):
                     raise
@@ -109,9 +110,9 @@ class FallbackEndpoint:
         for endpoint in self._endpoints.values():
             await endpoint.close()
 
-    def _endpoint(self, kind: TransportKind) -> Endpoint:
-        if (endpoint := self._endpoints.get(kind)) is None:
-            endpoint = self._endpoints[kind] = self._open_endpoint(kind)
+    def _endpoint(self, kind: TransportKind, address: str) -> Endpoint:
+        if (endpoint := self._endpoints.get((kind, address))) is None:
+            endpoint = self._endpoints[kind, address] = self._open_endpoint(kind)
         return endpoint
 
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from blixard.model.transport import ServiceGroup, TransportKind
 from blixard.observability.metrics import TransportMetrics
 from blixard.transport.endpoint import Endpoint
+from blixard.transport.strategy.addresses import NodeAddress
 from blixard.transport.strategy.link import Link, ProbeTimeouts
 from blixard.transport.strategy.rules import Rules, TransportOrder, healthy_first, transports_for
 
@@ -18,6 +19,7 @@ class NodeLinks:
     :param node: the other node's name for logs.
     :param probe_endpoints: for each transport, a function that returns the endpoint on which probes
         (health check calls) are sent.
+    :param address: selects among the node's addresses. By default, the node has one address.
     """
 
     def __init__(
@@ -28,7 +30,9 @@ class NodeLinks:
         *,
         metrics: TransportMetrics,
         timeouts: ProbeTimeouts | None = None,
+        address: NodeAddress | None = None,
     ) -> None:
+        self.address = address or NodeAddress()
         self.node = node
         self.metrics = metrics
         self.rules = rules

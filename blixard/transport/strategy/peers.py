@@ -13,6 +13,7 @@ from blixard.observability.metrics import TransportMetrics
 from blixard.services.base.call import Call
 from blixard.transport import forwarding
 from blixard.transport.endpoint import Endpoint
+from blixard.transport.strategy.addresses import AddressSelector, NodeAddress
 from blixard.transport.strategy.endpoint import FallbackEndpoint
 from blixard.transport.strategy.link import ProbeTimeouts
 from blixard.transport.strategy.links import NodeLinks
@@ -50,6 +51,7 @@ class PeerRouter:
 
     :param transports: the transports that are enabled on this node.
     :param name_of: returns a node's name for its number.
+    :param selector: selects among the addresses of a node.
     """
 
     def __init__(
@@ -61,7 +63,9 @@ class PeerRouter:
         metrics: TransportMetrics,
         timeouts: ProbeTimeouts | None = None,
         relayed: RelayedTransport | None = None,
+        selector: AddressSelector | None = None,
     ) -> None:
+        self._selector = selector
         self._relayed = relayed
         self.rules = rules
         self._transports = transports
@@ -107,6 +111,7 @@ class PeerRouter:
                 {kind: self._probe_endpoint(kind, member) for kind in self._transports},
                 metrics=self._metrics,
                 timeouts=self._timeouts,
+                address=NodeAddress(self._selector, member),
             )
         if (relayed := self._is_relayed(member)) != links.rules.relayed:
             links.rules = replace(self.rules, relayed=relayed)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 
 import pytest
 
@@ -25,7 +26,7 @@ class Members:
         self.defects: list[BaseException] = []
         self.loops = {number: self.loop(number) for number in (1, 2, 3)}
 
-    def loop(self, number: int) -> MemberLoop:
+    def loop(self, number: int, standby_addresses: tuple[str, ...] = ()) -> MemberLoop:
         name = f"n{number}"
 
         async def read_index() -> int:
@@ -39,6 +40,7 @@ class Members:
             read_index=read_index,
             propose=lambda body: self.log.propose(body, name),
             membership=MemoryMember(self.log, number),
+            standby_addresses=standby_addresses,
         )
         return MemberLoop(ports, on_failure=self.defects.append)
 
@@ -113,6 +115,21 @@ async def test_demoted_leader_transfers_leadership_and_its_successor_continues(
     assert members.log.leader == 2
     await members.propose(c.RemoveMember(name="n1", id=1))
     await members.wait_for_configuration((2,))
+
+
+async def test_node_records_its_standby_addresses_after_each_restart(members: Members) -> None:
+    await members.bootstrap()
+    before = members.log.state.members["n1"]
+
+    def is_recorded(standby: tuple[str, ...]) -> bool:
+        return members.log.state.members["n1"].addresses[1:] == standby
+
+    for standby in (("second:7002", "third:7002"), ("third:7002",), ()):
+        await members.loops[1].close()
+        members.loops[1] = members.loop(1, standby)
+        members.loops[1].start()
+        await members.until(partial(is_recorded, standby))
+    assert members.log.state.members["n1"] == before
 
 
 async def test_promotion_waits_for_an_unreachable_member(members: Members) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any
@@ -105,6 +105,7 @@ class Channels:
         self.advertise(address)
         self._find_address = find_address
         self._connections: dict[tuple[int, TrafficClass], Connection] = {}
+        self._by_address: dict[int, dict[str, Connection]] = {}
         self._credentials: Any = None
         self._closing: dict[asyncio.Task[None], Any] = {}
 
@@ -115,6 +116,8 @@ class Channels:
         )
         for member, traffic_class in tuple(self._connections):
             self.replace(member, traffic_class)
+        for member in tuple(self._by_address):
+            self.close_unlisted(member, ())
 
     def advertise(self, address: str) -> None:
         """Advertise a new address for this node."""
@@ -148,6 +151,31 @@ class Channels:
                 self._new_channel(member, target), target
             )
         return connection
+
+    def connection_at(self, member: int, address: str) -> Connection:
+        """Return a connection to one address of a node, for testing that address."""
+        connections = self._by_address.setdefault(member, {})
+        connection = connections.get(address)
+        failed = grpc.ChannelConnectivity.TRANSIENT_FAILURE
+        if connection is not None and connection.channel.get_state() is failed:
+            # During its backoff, a channel fails each call without testing the address.
+            self._close(connection, None)
+            connection = None
+        if connection is None:
+            connection = Connection(self._new_channel(member, address), address)
+            connections[address] = connection
+        return connection
+
+    def close_unlisted(self, member: int, addresses: Collection[str]) -> None:
+        """Close the connections from `connection_at` to any other address of the node."""
+        connections = self._by_address.get(member, {})
+        for address in connections.keys() - addresses:
+            self._close(connections.pop(address), 2 * PING_SECONDS)
+
+    def on_switch(self, member: int, has_failed: bool) -> None:
+        """Replace the connections to a node. Calls at a failed address end at once."""
+        for traffic_class in TrafficClass:
+            self.replace(member, traffic_class, None if has_failed else _REPLACED_GRACE_SECONDS)
 
     def on_contact(self, member: int) -> None:
         """Refresh the connections to a node that has just contacted this node.
@@ -203,10 +231,12 @@ class Channels:
         for traffic_class in TrafficClass:
             if (connection := self._connections.pop((member, traffic_class), None)) is not None:
                 self._close(connection, None)
+        for connection in self._by_address.pop(member, {}).values():
+            self._close(connection, None)
 
     async def close(self) -> None:
         """End all calls, including those on replaced connections."""
-        for member, _ in tuple(self._connections):
+        for member in {*self._by_address, *(member for member, _ in self._connections)}:
             self.forget(member)
         channels = tuple(self._closing.values())
         await cancel_all(*self._closing)

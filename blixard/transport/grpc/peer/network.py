@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 
@@ -16,11 +17,13 @@ import structlog
 from blixard.consensus.core.messages import Message
 from blixard.consensus.raft.ports import Inbox, LogPosition
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
+from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Dispatcher
 from blixard.transport.address_book import AddressBook
 from blixard.transport.calls import Observer, null_observer
+from blixard.transport.grpc.client import GrpcClient
 from blixard.transport.grpc.handlers import MethodHandlers
 from blixard.transport.grpc.peer import agent_streams, snapshots
 from blixard.transport.grpc.peer.channels import Channels
@@ -33,8 +36,11 @@ from blixard.transport.grpc.peer.server import PeerServer
 from blixard.transport.grpc.peer.stream import GrpcPeerStreams
 from blixard.transport.limits import Limits
 from blixard.transport.peer_streams import PeerStreams, StreamHandler
+from blixard.transport.strategy.addresses import AddressSelector
 
 TRANSPORT_NAME = "peer"
+FOLLOW_CHECK_SECONDS = 10.0
+"""How often an agent checks the addresses of the member that it follows. Agents can be many."""
 
 _log = structlog.get_logger(__name__)
 
@@ -46,6 +52,8 @@ class PeerCallbacks:
     - `is_member`: whether (name, number) is a current member. Until this node has received the
       cluster state, every node counts as a member.
     - `address`: a node's ``HOST:PORT`` in the members table, or ''.
+    - `standby_addresses`: a node's further addresses in the members table.
+    - `name`: a node's name, for logs.
     - `is_relayed`: whether this node or the given node has a relay.
     - `has_recent_join`: whether a host has just joined, and so has tested this node's port.
     - `on_refusal`: called for each refused caller, with a reason from
@@ -54,6 +62,8 @@ class PeerCallbacks:
 
     is_member: Callable[[str, int], bool]
     address: Callable[[int], str]
+    standby_addresses: Callable[[int], tuple[str, ...]] = lambda member: ()
+    name: Callable[[int], str] = lambda member: f"member {member}"
     on_refusal: Callable[[str], None] = lambda reason: None
     is_relayed: Callable[[int], bool] = lambda member: False
     has_recent_join: Callable[[], bool] = lambda: False
@@ -69,7 +79,7 @@ class PeerNetwork:
     Nothing is sent before `listen` is called. Raft traffic uses `streams`, which defaults to gRPC
     and may be replaced before `listen` is called. `serve_stream` serves incoming peer streams from
     any transport. `forwarder` forwards API calls for `blixard.services.routing.Router`. `addresses`
-    tracks the other nodes' addresses.
+    tracks the other nodes' addresses, and `selector` selects among the addresses of one node.
 
     :param address: this node's advertised ``HOST:PORT``.
     :param on_failure: called with an unexpected exception. After such an exception, this node might
@@ -88,14 +98,16 @@ class PeerNetwork:
     ) -> None:
         self._on_failure = on_failure
         self._has_recent_join = peers.has_recent_join
-        self.addresses = AddressBook(peers.address)
+        self.addresses = AddressBook(peers.address, peers.standby_addresses)
+        self.selector = AddressSelector(self.addresses, self.endpoint_at, name_of=peers.name)
         self._channels = Channels(
             identity,
             incarnation=incarnation,
             address=address,
-            find_address=self.addresses.find,
+            find_address=self.selector.use,
             is_relayed=peers.is_relayed,
         )
+        self.selector.on_switch += (self._channels.on_switch, self._wake_sender)
         self.close_failed = self._channels.close_failed
         self._guard = MembershipGuard(
             identity,
@@ -157,14 +169,24 @@ class PeerNetwork:
         """Advertise a new address for this node, starting with the next call."""
         self._channels.advertise(address)
 
+    def endpoint_at(self, member: int, address: str) -> GrpcClient:
+        """Return an endpoint that calls a node at this address only, as this node."""
+        self._channels.close_unlisted(member, (address, *self.addresses.candidates(member)))
+        channel = self._channels.connection_at(member, address).channel
+        return GrpcClient.from_channel(
+            channel, address, caller="", metadata=self._channels.metadata
+        )
+
     def connect_to(self, members: Sequence[int]) -> None:
         """Connect to nodes now, so that they notice immediately that this node is up again."""
         for member in members:
+            self.selector.check_if_due(member)
             self._sender(member).wake()
 
     async def forget(self, member: int) -> None:
         """End the calls to and from a removed node."""
         self._guard.end_calls(member)
+        await self.selector.forget(member)
         self.addresses.forget(member)
         self._channels.forget(member)
         if (sender := self._senders.pop(member, None)) is not None:
@@ -174,6 +196,7 @@ class PeerNetwork:
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
         """Queue Raft messages for one member and return immediately."""
+        self.selector.check_if_due(to)
         self._sender(to).send(messages)
         # Clear the encoder's cache of log entries in the next event loop iteration. By then the
         # Raft driver has sent these entries to all nodes, because it does not yield in between.
@@ -185,13 +208,21 @@ class PeerNetwork:
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """Ask the leader to append commands, and return their position in its log."""
+        self.selector.check_if_due(to)
         if (proposer := self._proposers.get(to)) is None:
             proposer = self._proposers[to] = Proposer(to, self.streams, on_failure=self._on_failure)
         return await proposer.propose(payloads)
 
-    def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
+    async def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         """Stream a member's committed log entries after index ``after``, as encoded frames."""
-        return agent_streams.follow(self.streams, to, after)
+        address = self.addresses.find(to)
+        is_standby = to in self.addresses.standby_addresses_in_use()
+        async with aclosing(agent_streams.follow(self.streams, to, after)) as frames:
+            async for frame in frames:
+                yield frame
+                self.selector.check_if_due(to, FOLLOW_CHECK_SECONDS)
+                if is_standby and self.addresses.find(to) != address:
+                    raise BlixardError(Code.UNAVAILABLE, "the member's preferred address is back")
 
     async def read_index(self, to: int) -> int:
         """Request a read index from a member."""
@@ -199,6 +230,7 @@ class PeerNetwork:
 
     async def close(self, grace_seconds: float = 1.0) -> None:
         """End all calls. Incoming calls get `grace_seconds` to finish."""
+        await self.selector.close()
         await asyncio.gather(
             *(sender.close() for sender in self._senders.values()),
             *(proposer.close() for proposer in self._proposers.values()),
@@ -219,6 +251,10 @@ class PeerNetwork:
                 on_failure=self._on_failure,
             )
         return sender
+
+    def _wake_sender(self, member: int, has_failed: bool) -> None:
+        if (sender := self._senders.get(member)) is not None:
+            sender.wake()
 
     def record_address(self, member: int, address: str) -> None:
         """Record an address announced by the node or by an administrator, and connect to it."""

@@ -8,10 +8,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager, nullcontext
+from functools import partial
 from typing import Any
 
 import grpc
+import structlog
 
+from blixard.aiokit.blocking import in_thread
 from blixard.consensus.raft.ports import Inbox
 from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import NodeIdentity
@@ -24,6 +27,7 @@ from blixard.transport.grpc.peer.exclusive_calls import ExclusiveCalls
 from blixard.transport.grpc.peer.frames import BatchAssembler
 from blixard.transport.grpc.peer.guard import MembershipGuard
 from blixard.transport.grpc.peer.handshakes import HandshakeTracker
+from blixard.transport.grpc.peer.segment_size import limit_segment_size
 from blixard.transport.grpc.peer.stream import SERVICE
 from blixard.transport.grpc.window import WINDOW_OPTIONS
 from blixard.transport.peer_streams import (
@@ -44,6 +48,8 @@ _HANDLER_ATTRIBUTES = ("unary_unary", "unary_stream", "stream_unary", "stream_st
 """The attributes of grpc.RpcMethodHandler that can hold its function, by streaming mode."""
 _CANCELLATION_SECONDS = 5.0
 """How long `close` waits for cancelled calls. A call may be blocked on a disk that hangs."""
+
+_log = structlog.get_logger(__name__)
 
 
 class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
@@ -94,6 +100,8 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         )
         server.add_generic_rpc_handlers((self,))
         port = _bind_port(address, lambda: server.add_secure_port(address, credentials))
+        if not await in_thread(partial(limit_segment_size, port)):
+            _log.warning("cannot limit the packet size of the listener for other nodes", port=port)
         await server.start()
         self._server = server
         return port

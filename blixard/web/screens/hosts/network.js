@@ -4,7 +4,7 @@ import { Badge, Card, Empty, HostLink, Loaded, Table } from "../../components/in
 import { bytes, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
-/** @typedef {{name: string, address: string, links: Schema<"TransportLink">[], path?: Schema<"PeerPath">, lacksTcp: boolean}} Peer */
+/** @typedef {{name: string, address: string, standby: string[], standbyInUse?: string, links: Schema<"TransportLink">[], path?: Schema<"PeerPath">, lacksTcp: boolean}} Peer */
 
 const TRANSPORTS = { grpc: "gRPC", iroh: "QUIC" };
 const LINK_TONES = { closed: "ok", half_open: "warn", open: "danger" };
@@ -28,6 +28,7 @@ const PEER_COLUMNS = [
     id: "path",
     label: "Path",
     cell: (peer) => html`${describePath(peer)}
+      ${peer.standbyInUse && html`<div class="small text-warn">Using the standby address ${peer.standbyInUse}</div>`}
       ${peer.lacksTcp && html`<div class="small text-warn">No TCP path: VMs cannot migrate or replicate to this peer</div>`}`,
   },
   {
@@ -42,7 +43,13 @@ const PEER_COLUMNS = [
       </span>
       ${peer.links.map((link) => link.error && html`<div class="small muted">${link.error}</div>`)}`,
   },
-  { id: "address", label: "Address", wide: true, cell: (peer) => html`<span class="mono">${peer.address}</span>` },
+  {
+    id: "address",
+    label: "Address",
+    wide: true,
+    cell: (peer) => html`<span class="mono">${peer.address}</span>
+      ${peer.standby.length > 0 && html`<div class="small muted">Standby: ${peer.standby.join(", ")}</div>`}`,
+  },
   {
     id: "relayed",
     label: "Relayed",
@@ -94,6 +101,8 @@ export function Network({ name, members }) {
         return {
           name: member.name,
           address: path?.address || member.address,
+          standby: member.standby_addresses,
+          standbyInUse: reply.standby_addresses_in_use[member.name],
           links: reply.links.filter((link) => link.node === member.name),
           path,
           lacksTcp: lackingTcp.includes(member.name),

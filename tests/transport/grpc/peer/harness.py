@@ -114,6 +114,7 @@ class Net:
     def __init__(self) -> None:
         self.ports: dict[int, int] = {}
         self.via: dict[int, int] = {}
+        self.standby: dict[int, tuple[str, ...]] = {}
         self.unlisted: set[int] = set()
         self.removed: set[int] = set()
         self.refused: list[str] = []
@@ -137,6 +138,7 @@ class Net:
             PeerCallbacks(
                 is_member=lambda name, other: name == f"n{other}" and other not in self.removed,
                 address=self.address,
+                standby_addresses=lambda other: self.standby.get(other, ()),
                 on_refusal=self.refused.append,
             ),
             incarnation=incarnation,
@@ -178,8 +180,9 @@ class Net:
             authority().issue(me),
             incarnation=incarnation,
             address=f"127.0.0.1:{port}",
-            find_address=network.addresses.find,
+            find_address=network.selector.use,
         )
+        network.selector.on_switch.append(quic.on_switch)
         try:
             yield
         finally:
