@@ -26,6 +26,7 @@ from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.diagnostics import DiagnosticsCollector
+from blixard.daemon.host.link_probing import dedicated_migration_address, make_probe
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.host_monitor import HostMonitor
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
@@ -63,6 +64,7 @@ from blixard.reconcile.deletion.upkeep import list_entries
 from blixard.reconcile.fencing import NoFencing
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.host.health_loop import HealthLoop, HealthPorts
+from blixard.reconcile.host.link_loop import LinkLoop, LinkPorts
 from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.host.qemu_loop import QemuLoop
 from blixard.reconcile.host.shutdown_report_loop import ShutdownReportLoop
@@ -286,6 +288,7 @@ class NodeRuntime:
             watch=node.consensus.watch,
             on_check=partial(update_health_gauges, node.metrics),
             guest_uuids=frozenset if node.settings.vm.backend == "fake" else guest_uuids,
+            migration_address=dedicated_migration_address(settings),
         )
         self.health_loop = HealthLoop(health_ports, on_failure=on_failure)
         member_ports = MemberPorts(
@@ -399,7 +402,7 @@ class NodeRuntime:
             backend, on_outdated=self.health_loop.set_outdated_qemu, on_upgrade=register
         )
         qemu_task = spawn_restarting(qemu_loop.run, name="QEMU check", on_failure=node.on_failure)
-        self._cleanup.push_async_callback(cancel_tasks, [qemu_task])
+        self._cleanup.push_async_callback(cancel_tasks, [qemu_task, self._start_link_loop()])
         node_ctx.usage.sample_guests_of(backend)
         scrub = make_scrubber(
             node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all
@@ -414,6 +417,17 @@ class NodeRuntime:
         self._drill_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
         await self.vm_loops.catch_up.wait_briefly()
+
+    def _start_link_loop(self) -> asyncio.Task[None]:
+        ports = LinkPorts(
+            node=self.node_ctx.node,
+            state=lambda: self.node.state,
+            probe=make_probe(),
+            call_peer=self.peers.call_peer,
+            on_change=self.health_loop.set_links,
+        )
+        run = LinkLoop(ports).run
+        return spawn_restarting(run, name="link probes", on_failure=self.node.on_failure)
 
     async def close(self) -> None:
         """Stop all loops, even if stopping one of them fails.

@@ -46,6 +46,8 @@ class ProblemKind(StrEnum):
     NO_QUORUM = "no_quorum"
     STATE_DIVERGED = "state_diverged"
     NODE_UNREACHABLE = "node_unreachable"
+    LINK_DOWN = "link_down"
+    LINK_DROPS_LARGE_PACKETS = "link_drops_large_packets"
     NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"
     DAEMON_STALLED = "daemon_stalled"

@@ -295,6 +295,12 @@ class NodeMetrics:
             "1 while a component of this node (hypervisor or data_disk) has a fault, otherwise 0.",
             ("component",),
         )
+        self.link_faults = gauge(
+            "blixard_node_link_fault",
+            "1 for each faulty link from this node to an address of a peer. The role is preferred, "
+            "standby or migration, and the fault is down or large_packets.",
+            ("peer", "address", "role", "fault"),
+        )
         self.devices = gauge(
             "blixard_node_devices",
             "Usable host devices of this node, by device class and by state: free or assigned.",

@@ -12,6 +12,8 @@ _CHECK_NAMES: dict[str, str] = {
     ProblemKind.QUORUM_AT_RISK: "quorum",
     ProblemKind.QUORUM_DEPENDS_ON_RELAY: "quorum",
     ProblemKind.CLOCK_SKEW: "clocks",
+    ProblemKind.LINK_DOWN: "links",
+    ProblemKind.LINK_DROPS_LARGE_PACKETS: "links",
     ProblemKind.NETWORK_PATH_DOWN: "vxlan",
     ProblemKind.SPLIT_BRAIN: "split brain",
     ProblemKind.VM_DISK_DAMAGED: "disks",

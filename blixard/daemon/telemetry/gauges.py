@@ -151,6 +151,10 @@ def update_health_gauges(metrics: Metrics, health: NodeHealth) -> None:
     """Update the gauges from this node's own check, which works without a quorum."""
     metrics.node.unhealthy.labels("hypervisor").set(bool(health.hypervisor))
     metrics.node.unhealthy.labels("data_disk").set(bool(health.data_disk))
+    metrics.node.link_faults.clear()
+    for link in health.link_faults or ():
+        fault = "large_packets" if link.lost_bytes else "down"
+        metrics.node.link_faults.labels(link.peer, link.address, link.role, fault).set(1)
 
 
 def update_leadership_gauges(

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
+
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
@@ -15,6 +17,27 @@ LINKS_LEVEL = 23
 
 FLAPPING_LOSSES = 2
 """An uplink is *flapping* if it was lost this often without a long stable period in between."""
+
+
+class LinkRole(StrEnum):
+    """What a peer uses one of its addresses for."""
+
+    PREFERRED = "preferred"
+    STANDBY = "standby"
+    MIGRATION = "migration"
+
+
+class LinkFault(Value, frozen=True):
+    """A node's probes of one address of a peer are lost.
+
+    :param address: the ``HOST:PORT`` of the peer.
+    :param lost_bytes: the size of the lost packets, if small packets still pass. 0 if none pass.
+    """
+
+    peer: str
+    address: str
+    role: LinkRole
+    lost_bytes: int = 0
 
 
 class NodeHealth(Value, frozen=True):
@@ -33,6 +56,10 @@ class NodeHealth(Value, frozen=True):
     :param lost_uplinks: those of the `networks` whose guests are cut off from the other hosts.
     :param uplink_losses: how often each network has recently lost its uplink, up to
         `FLAPPING_LOSSES`.
+    :param link_faults: the faulty links from this node to peers that are up.
+    :param cut_peers: the members that answer another voter, but this node on no link.
+    :param migration_address: no fault, but the address on a dedicated migration network that the
+        other nodes are to probe.
     """
 
     hypervisor: str = ""
@@ -43,6 +70,9 @@ class NodeHealth(Value, frozen=True):
     outdated_qemu: dict[str, int] | UnsetType = UNSET
     lost_uplinks: tuple[str, ...] | UnsetType = UNSET
     uplink_losses: dict[str, int] | UnsetType = UNSET
+    link_faults: tuple[LinkFault, ...] | UnsetType = UNSET
+    cut_peers: tuple[str, ...] | UnsetType = UNSET
+    migration_address: str | UnsetType = UNSET
 
     @property
     def can_start_vms(self) -> bool:

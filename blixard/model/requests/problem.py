@@ -31,7 +31,9 @@ class ListProblemsReply(Value, frozen=True):
 
 
 class GetNodeObservationsRequest(Value, frozen=True):
-    pass
+    """With `probed_node`, the reply says only whether that member answers the called node."""
+
+    probed_node: str = ""
 
 
 class FailedCheck(Value, frozen=True):
@@ -116,6 +118,7 @@ class NodeObservations(Value, frozen=True):
     disconnected_guests: dict[str, str] = {}
     stalls: tuple[LoopStall, ...] = ()
     trash: tuple[TrashEntry, ...] = ()
+    reaches_probed_node: bool = False
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

@@ -30,6 +30,7 @@ from blixard.model.replicated.health import (
     LINKS_LEVEL,
     OUTDATED_QEMU_LEVEL,
     RESET_FACTS_LEVEL,
+    LinkFault,
     NodeHealth,
     ReportHealth,
 )
@@ -96,6 +97,7 @@ class HealthPorts:
     data_dir: Path
     on_check: Callable[[NodeHealth], None]
     guest_uuids: Callable[[], frozenset[str]] = frozenset
+    migration_address: str = ""
 
 
 class HealthLoop:
@@ -109,6 +111,7 @@ class HealthLoop:
         self._networks: dict[str, str] | None = None
         self._networks_checked_at = 0.0
         self._uplinks = UplinkHistory()
+        self._links: tuple[tuple[LinkFault, ...], tuple[str, ...]] | None = None
         self.reported_at = 0.0
         """The monotonic time at which the last check began whose result the cluster has, or 0."""
         self._wakeup = asyncio.Event()
@@ -121,6 +124,11 @@ class HealthLoop:
     def set_outdated_qemu(self, versions: dict[str, int]) -> None:
         """Set the guests for `NodeHealth.outdated_qemu`."""
         self._outdated_qemu = versions
+
+    def set_links(self, faults: tuple[LinkFault, ...], cut_peers: tuple[str, ...]) -> None:
+        """Set `NodeHealth.link_faults` and `NodeHealth.cut_peers`, and report them at once."""
+        self._links = faults, cut_peers
+        self._wakeup.set()
 
     def has_only_own_guests(self) -> bool:
         """Return whether the last check has looked for foreign guests, and has found none."""
@@ -200,7 +208,18 @@ class HealthLoop:
             has_foreign_guests=True if reports_guests else UNSET,
             outdated_qemu=self._own_outdated_guests(recorded) or UNSET,
         )
-        return await self._with_uplinks(health)
+        return self._with_links(await self._with_uplinks(health), recorded)
+
+    def _with_links(self, health: NodeHealth, recorded: NodeHealth) -> NodeHealth:
+        if self._ports.state().level < LINKS_LEVEL:
+            return health
+        faults, cut_peers = self._links or (recorded.link_faults, recorded.cut_peers)
+        return replace(
+            health,
+            link_faults=faults or UNSET,
+            cut_peers=cut_peers or UNSET,
+            migration_address=self._ports.migration_address or UNSET,
+        )
 
     async def _with_uplinks(self, health: NodeHealth) -> NodeHealth:
         """Add the lost uplinks, which cannot wait for the slower check of all networks."""
@@ -260,5 +279,6 @@ class HealthLoop:
                 guests_with_disk_errors=len(health.disk_errors),
                 guests_in_outdated_qemu=len(health.outdated_qemu or ()),
                 unavailable_networks=health.networks,
+                faulty_links=[fault.address for fault in health.link_faults or ()],
             )
             await self._ports.propose(ReportHealth(health=health))

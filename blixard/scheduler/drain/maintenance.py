@@ -10,6 +10,7 @@ from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.requests import AcquireMaintenanceLockRequest
 from blixard.state.activities.node_activities import shutdown_reason
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.links import describe_cut, largest_quorum
 
 
 def plan_acquisition(
@@ -37,6 +38,7 @@ def plan_acquisition(
         _check_takeover(other, down, age_ms, take_over=request.take_over)
     if not request.allow_quorum_loss:
         _check_quorum(voters, nodes, down)
+        _check_links(state, voters, nodes, down)
     return AcquireMaintenanceLock(
         owner=request.owner,
         reason=request.reason,
@@ -80,3 +82,14 @@ def _check_quorum(voters: Set[str], nodes: Set[str], down: Set[str]) -> None:
         f"{remaining} of {len(voters)} voters would remain, and a quorum needs {needed}. {advice}",
         reason=Reason.QUORUM_NEEDS_NODE,
     )
+
+
+def _check_links(state: ClusterState, voters: Set[str], nodes: Set[str], down: Set[str]) -> None:
+    remaining = voters - nodes - down
+    if voters & nodes and 2 * largest_quorum(state, remaining) <= len(voters):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the cluster would lose its quorum without {', '.join(sorted(voters & nodes))}, "
+            f"because {describe_cut(state, remaining)} is down. Repair that link first",
+            reason=Reason.QUORUM_NEEDS_NODE,
+        )

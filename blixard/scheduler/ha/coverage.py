@@ -12,6 +12,7 @@ from blixard.scheduler.placement.replica_warnings import format_vm_names, has_re
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.network.usage import has_networks_of
+from blixard.state.nodes.links import describe_cut, largest_quorum
 from blixard.state.pools.failover import as_replicas
 
 
@@ -27,13 +28,15 @@ def keeps_quorum(state: ClusterState, *nodes: str) -> bool:
     fenced = [node for node, lease in state.leases.items() if lease.state is LeaseState.EXPIRED]
     lost = {*nodes, *fenced, *shut_down_nodes(state)}
     left = [name for name in voters if name not in lost and not unreachable_since(state, name)]
-    return 2 * len(left) > len(voters)
+    return 2 * largest_quorum(state, left) > len(voters)
 
 
 def host_loss_blocker(state: ClusterState, node: str, *, needs_voters: bool = True) -> str:
     """Return why no VM could fail over if the node's host failed in addition, or ''."""
     if needs_voters and not keeps_quorum(state, node):
-        return "the cluster would have no quorum without the VM's host"
+        cut = describe_cut(state, {voter.name for voter in state.voters()} - {node})
+        cause = f", because {cut} is down" if cut else ""
+        return f"the cluster would have no quorum without the VM's host{cause}"
     others = [name for name in lost_nodes(state, LeaseWatch()) if name != node]
     if suggests_network_failure(state, len(others) + 1):
         return (

@@ -170,7 +170,11 @@ def _fault(state: ClusterState, vm: VmRecord) -> str:
 
 def _down_vms(state: ClusterState) -> list[VmRecord]:
     """Return the VMs in the order in which they get capacity: those already being ended first."""
-    suspects = set(state.health)
+    suspects = {
+        node
+        for node, health in state.health.items()
+        if not health.can_start_vms or health.disk_errors or health.lost_uplinks
+    }
     for pool in state.pools.values():
         suspects.update(node for node, report in pool.reports.items() if report.problem)
     vms = (

@@ -39,6 +39,7 @@ from blixard.state.feature_levels import level_blocker
 from blixard.state.migration.operations import migration_blocker
 from blixard.state.nodes.clock_skew import clock_skew_error
 from blixard.state.nodes.health import outdated_qemu_version
+from blixard.state.nodes.links import migration_link_blocker
 from blixard.state.placement.affinity import pending_batch_vms
 from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.disk_damage import known_damage
@@ -299,6 +300,8 @@ def migration_objections(
             f"{target} has {target_node.memory_mib} MiB",
             field,
         )
+    if reason := migration_link_blocker(state, vm.node, target):
+        yield Objection(reason, field, is_hard=False)
     if reason := clock_skew_error(state, target):
         yield Objection(reason, field, is_hard=False)
     if vm.spec.protect.copies and (reason := tcp_paths.replication_blocker(state, target)):

@@ -16,6 +16,7 @@ from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import active_batch, is_cleanly_drained, node_state
 from blixard.state.nodes.health import host_faults
+from blixard.state.nodes.links import cut_peers, renews_through_peer
 
 MEMORY_USED_MAX = 0.95
 _SYNC_CLOCK = (
@@ -51,7 +52,17 @@ def unreachable(facts: Facts) -> Iterator[Problem]:
             is_down = member.state is MemberState.UNREACHABLE
             role = "witness" if member.witness else "node"
             summary = f"{role} {name} is unreachable" if is_down else ""
-        if summary:
+        is_renewing = renews_through_peer(facts.state, name)
+        if summary and facts.has_quorum and (is_renewing or cut_peers(facts.state, name)):
+            yield _problem(
+                name,
+                ProblemKind.NODE_UNREACHABLE,
+                Severity.CRITICAL,
+                summary=f"node {name} is up, but has no link to the leader",
+                detail="the node renews its lease through another node" if is_renewing else "",
+                remedy=facts.privileged(f"repair the link between {name} and the leader"),
+            )
+        elif summary:
             is_idle = member.witness or is_cleanly_drained(facts.state, name)
             yield _problem(
                 name,

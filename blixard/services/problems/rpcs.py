@@ -12,7 +12,11 @@ from blixard.services.problems.support_archive import SupportArchiveService
 
 RPCS = (
     Rpc(r.ListProblemsRequest, bound(ProblemService, lambda s: s.list_problems)),
-    Rpc(r.GetNodeObservationsRequest, bound(ProblemService, lambda s: s.get_node_observations)),
+    Rpc(
+        r.GetNodeObservationsRequest,
+        bound(ProblemService, lambda s: s.get_node_observations),
+        {"probed_node": optional(VM_NAME)},
+    ),
     Rpc(r.GetNodeDiagnosticsRequest, get_node_diagnostics, {"name": optional(VM_NAME)}),
     Rpc(r.ExportSupportArchiveRequest, bound(SupportArchiveService, lambda s: s.export)),
 )

@@ -22,7 +22,7 @@ from blixard.schema.methods import BY_KEY
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.cluster.members import require_membership
-from blixard.services.cluster.reachability import with_probed_reachability
+from blixard.services.cluster.reachability import is_reachable, with_probed_reachability
 from blixard.services.cluster.service import leader_name
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.observations import Observer
@@ -82,6 +82,9 @@ class ProblemService:
         self, ctx: CallContext, request: r.GetNodeObservationsRequest
     ) -> r.NodeObservations:
         """Return this node's observations to the node that computes the list."""
+        if request.probed_node:
+            reaches = await is_reachable(ctx.node_ctx, request.probed_node)
+            return r.NodeObservations(reaches_probed_node=reaches)
         return await self._observer.observe(ctx.node_ctx, self._readiness())
 
     async def problems_for_metrics(self, node_ctx: NodeContext) -> tuple[Problem, ...]:

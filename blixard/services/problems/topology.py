@@ -10,6 +10,7 @@ from blixard.model.problem import FaultTolerance
 from blixard.model.transport import PathKind
 from blixard.services.problems.facts import Facts
 from blixard.state.liveness import unreachable_since
+from blixard.state.nodes.links import is_cut
 
 
 class VoterTopology:
@@ -90,6 +91,8 @@ def _is_reachable(facts: Facts, voter: Member) -> bool:
 
 def _relays_between(facts: Facts, first: str, second: str) -> frozenset[str] | None:
     """Return the relays that connect two voters, or None if the voters need no relay."""
+    if is_cut(facts.state, first, second):
+        return frozenset()
     ends = [
         (observed, path)
         for node, peer in ((first, second), (second, first))

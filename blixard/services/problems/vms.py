@@ -32,6 +32,7 @@ from blixard.state.activities.kinds import Effect
 from blixard.state.ha.waits import is_awaited
 from blixard.state.indexes.node_load import is_on
 from blixard.state.liveness import unreachable_since
+from blixard.state.nodes.links import renews_through_peer
 from blixard.state.vm import detached_volumes
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 from blixard.state.vm.firmware_state import (
@@ -100,6 +101,8 @@ def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
     if vm.deleting:
         if is_unreachable:
             yield ProblemKind.VM_DELETION_WAITING
+        return
+    if renews_through_peer(state, vm.node):  # The guest runs, and the node's problem says why.
         return
     if is_unreachable:
         if is_on(vm, state.operations) or vm.state is VmState.FAILED:

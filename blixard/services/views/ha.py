@@ -27,6 +27,7 @@ from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
 from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
+from blixard.state.nodes.links import renews_through_peer
 from blixard.state.scope import ScopedState
 from blixard.state.vm import crashes, detached_volumes
 
@@ -113,7 +114,8 @@ def _has_failed(state: ClusterState, node: str) -> bool:
     lease = state.leases.get(node)
     if lease is not None and lease.state is not LeaseState.ACTIVE:
         return lease.state is not LeaseState.RELEASED
-    return bool(unreachable_since(state, node) or (lease and lease.outage))
+    is_silent = unreachable_since(state, node) and not renews_through_peer(state, node)
+    return bool(is_silent or (lease and lease.outage))
 
 
 def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:

@@ -40,6 +40,8 @@ HOST_COMMANDS = {
 WITHOUT_COMMANDS = {
     "duplicate_address",
     "image_damaged",
+    "link_down",
+    "link_drops_large_packets",
     "pool_space_low",
     "pool_unsafe_for_ha",
     "quorum_depends_on_relay",

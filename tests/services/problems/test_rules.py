@@ -32,7 +32,7 @@ from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.devices import PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.ha import SetHaArmed
-from blixard.model.replicated.health import NodeHealth
+from blixard.model.replicated.health import LinkFault, LinkRole, NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
@@ -209,6 +209,11 @@ def lose_probes(mtu: int, **spec: Any) -> Step:
     return lose_from_n1
 
 
+def fail_link(lost_bytes: int) -> Step:
+    fault = LinkFault("n2", "10.0.1.2:7002", LinkRole.STANDBY, lost_bytes)
+    return put("health", "n1", NodeHealth(link_faults=(fault,)))
+
+
 def store(**fields: Any) -> Step:
     return observe("n2", stores=(StoreCondition(name="nas", **fields),))
 
@@ -274,6 +279,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("node_unreachable", "node/n2", "blixard doctor", [lose("n2")]),
     ("node_unreachable", "node/n2", "join the host again", [recover_on_n1]),
     ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
+    ("link_down", "node/n1", "between n1 and n2", [fail_link(0)]),
+    ("link_drops_large_packets", "node/n1", "on that link to 9000", [fail_link(9000)]),
     ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),
     ("node_disk_low", "node/n2", "trash list --node n2",
      [put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9))]),

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
@@ -18,6 +19,12 @@ from blixard.consensus.raft.options import Options
 from blixard.daemon.node import Node
 from blixard.hypervisor.fake.migration import REASON_ARRIVED, REASON_MIGRATING
 from blixard.hypervisor.fake.store import DomainRecord
+from blixard.hypervisor.host.link_probes import (
+    CONNECT_SECONDS,
+    ECHO_ATTEMPTS,
+    ECHO_SECONDS,
+    ProbeResult,
+)
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
@@ -87,6 +94,20 @@ class SimulatedCluster(OperatedCluster):
             if record.reason not in {REASON_ARRIVED, REASON_MIGRATING}
         )
 
+    async def _probe_links(
+        self, source: SimulatedHost, addresses: Collection[str], check_ports: Collection[str]
+    ) -> dict[str, ProbeResult]:
+        """A host's kernel answers the probes, even if its daemon is down."""
+
+        def is_up(name: str) -> bool:
+            has_power = name in self.hosts and self.hosts[name].has_power
+            return has_power and not self.network.is_cut(source.name, name)
+
+        results = {address: ProbeResult(is_up(address.partition(":")[0])) for address in addresses}
+        if not all(result.is_up for result in results.values()):
+            await asyncio.sleep(ECHO_ATTEMPTS * ECHO_SECONDS + CONNECT_SECONDS)
+        return results
+
     def _new_engine(self, *args: Any, options: Options, **more: Any) -> RaftEngine:
         return RaftEngine(
             *args,
@@ -109,6 +130,7 @@ class SimulatedCluster(OperatedCluster):
             "daemon.wiring.Listeners": lambda _, dispatcher, __: Listeners(host(), dispatcher),
             "daemon.wiring.PeerConnections": lambda node, *more: Peers(host(), node, more[-1]),
             "daemon.wiring.make_backend": make_backend,
+            "daemon.runtime.make_probe": lambda: partial(self._probe_links, host()),
             "daemon.cluster.engines.RaftEngine": self._new_engine,
             "daemon.host.facts.boot_id": lambda: host().boot_id,
             "daemon.host.facts.host_names": lambda: ("localhost",),

@@ -31,7 +31,11 @@ class Network:
         """Return whether two processes can exchange packets."""
         if source.has_ended or target.has_ended:
             return False
-        return not self._cuts or {source.host, target.host} not in self._cuts
+        return not (self._cuts and self.is_cut(source.host, target.host))
+
+    def is_cut(self, *hosts: str) -> bool:
+        """Return whether two hosts are partitioned from each other."""
+        return set(hosts) in self._cuts
 
     def cut(self, *hosts: str) -> None:
         """Partition two hosts from each other."""

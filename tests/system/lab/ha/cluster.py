@@ -102,7 +102,9 @@ class HaCluster:
         guests = []
         for node in nodes:
             name = f"{'ha' if ha else 'plain'}-{random.randbytes(3).hex()}"
-            spec = VmSpec(name=name, vcpus=1, memory_mib=MEMORY_MIB, **{"image": IMAGE, **fields})
+            spec = VmSpec(
+                name=name, vcpus=1, **{"image": IMAGE, "memory_mib": MEMORY_MIB, **fields}
+            )
             vm = self.client.create_vm(spec, power=power, on_node=node)
             guests.append(Guest(name, vm.uuid, node, ha))
             self.guests.append(guests[-1])

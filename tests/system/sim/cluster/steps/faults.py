@@ -161,22 +161,38 @@ def partition(actor: Actor) -> None:
             network.repair(host.name, other)
 
 
-@step(0.3)
+@step(0.1)
+def cut_link(actor: Actor) -> None:
+    """Cut one link between two voters, which the other hosts still reach."""
+    world = actor.world
+    require(world.tolerates_fault)
+    first, second = actor.random.sample(world.voters, 2)
+    actor.did(f"the link between {first} and {second} is cut")
+    with listed_in(world.faulty, first, second):
+        world.network.cut(first, second)
+        actor.keep_fault(20, 45, 80)
+        world.network.repair(first, second)
+
+
+@step(0.2)
 def lose_uplink(actor: Actor) -> None:
     """The guests' network fails on one host or on all hosts, once or repeatedly."""
     vm = actor.vm(lambda vm: vm.spec.ha is HaMode.RESTART and vm.state is VmState.RUNNING)
+    require(all(faults.has_uplink(NETWORK) for faults in actor.world.hypervisor_faults.values()))
     if all(nic.network != NETWORK for nic in vm.spec.nics):
         spec = VmSpec(name=vm.name, nics=(NicSpec(network=NETWORK),))
         actor.tenant(vm.owner).update_vm(spec, update_mask=["nics"])
     hosts = actor.world.hypervisors if actor.chance(0.2) else [vm.node]
     faults = [actor.world.hypervisor_faults[host] for host in hosts]
-    losses = actor.pick((1, 1, 4))
+    losses = actor.pick((1, 1, 3))
     actor.did(f"the uplink of {' and '.join(hosts)} fails, {losses} in a row")
     for _ in range(losses):
         for is_up in (False, True):
             for host_faults in faults:
                 host_faults.has_uplink = lambda network, is_up=is_up: is_up
-            actor.keep_fault(*((6, 12) if is_up or losses > 1 else (20, 38, 50)))
+            with listed_in(actor.world.exclusive, actor):  # Let the other steps meet the migration.
+                threads.sleep(6 if is_up or losses > 1 else 14)
+            actor.keep_fault(*((0, 5) if is_up or losses > 1 else (3, 25, 40)))
 
 
 @step(0.15)

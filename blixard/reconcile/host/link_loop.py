@@ -1,0 +1,144 @@
+"""Measures the links from this node to its peers, also those that carry no traffic.
+
+`blixard.reconcile.host.health_loop` reports the faults to the cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from blixard.hypervisor.host.link_probes import ProbeResult
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.health import LinkFault, LinkRole
+from blixard.model.requests import GetNodeObservationsRequest, HealthCheckRequest, NodeObservations
+from blixard.reconcile.host import links
+from blixard.reconcile.host.links import Link, LinkHistory, PeerLinks
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
+from blixard.state.nodes.health import health_of
+
+ROUND_SECONDS = 5.0
+CALL_SECONDS = 1.5
+"""How long a peer may take to answer after all probes of its addresses have failed."""
+INDIRECT_SECONDS = 4.0
+HELPERS_MAX = 3
+"""How many voters are asked whether they reach such a peer."""
+VOTER_PORT_SECONDS, PORT_SECONDS = 60.0, 600.0
+"""The interval between two checks of a port whose host answers."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class LinkPorts:
+    """The dependencies of `LinkLoop`. `probe` has the parameters of `LinkProber.probe`.
+
+    `on_change` receives the faulty links and the cut peers.
+    """
+
+    node: str
+    state: Callable[[], ClusterState]
+    probe: Callable[[Collection[str], Collection[str]], Awaitable[Mapping[str, ProbeResult]]]
+    call_peer: Callable[[str, Value], Awaitable[Value]]
+    on_change: Callable[[tuple[LinkFault, ...], tuple[str, ...]], None]
+
+
+class LinkLoop:
+    """Reports only links to peers that are up. The leader detects the hosts that are down."""
+
+    def __init__(self, ports: LinkPorts) -> None:
+        self._ports = ports
+        self._last_in_turn = ports.node  # Each node begins elsewhere, which spreads the probes.
+        self._port_due_at: dict[str, float] = {}
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        ports, now = self._ports, asyncio.get_running_loop().time
+        # A restart of the daemon must not clear a recorded fault.
+        history = LinkHistory(_recorded(ports.state(), ports.node))
+        reported = dict(history.confirmed)
+        while True:
+            next_round = now() + ROUND_SECONDS
+            results = await self._measure(ports.state(), history)
+            history.record(results, ports.state().members)
+            if history.confirmed != reported:
+                reported = dict(sorted(history.confirmed.items()))
+                ports.on_change(
+                    tuple(fault for found in reported.values() for fault in found.faults),
+                    tuple(peer for peer, found in reported.items() if found.is_cut),
+                )
+            await asyncio.sleep(next_round - now())
+
+    async def _measure(self, state: ClusterState, history: LinkHistory) -> dict[str, PeerLinks]:
+        node, now = self._ports.node, asyncio.get_running_loop().time()
+        constant = links.constant_peers(state, node)
+        peers = {peer for peer in constant | history.suspects if peer in state.members}
+        if len(history.suspects - constant) < links.SUSPECTS_MAX:
+            others = [name for name in state.members if name != node and name not in peers]
+            if in_turn := links.next_in_turn(others, self._last_in_turn):
+                peers.update(in_turn)
+                self._last_in_turn = in_turn[-1]
+        by_peer = {peer: links.links_to(state, node, peer) for peer in sorted(peers)}
+        owners = {link.address: peer for peer, found in by_peer.items() for link in found}
+        check_ports = history.down_addresses()
+        for address, peer in owners.items():
+            if now >= self._port_due_at.get(address, now):
+                check_ports.add(address)
+                interval = VOTER_PORT_SECONDS if peer in constant else PORT_SECONDS
+                self._port_due_at[address] = now + interval
+        results = await self._ports.probe(owners, check_ports) if owners else {}
+        faults = {peer: _faults(peer, found, results) for peer, found in by_peer.items()}
+        silent = [peer for peer, found in by_peer.items() if _is_silent(found, faults[peer])]
+        verdicts = await asyncio.gather(*(self._examine(peer, faults[peer]) for peer in silent))
+        measured = {peer: PeerLinks(found) for peer, found in faults.items()}
+        return measured | dict(zip(silent, verdicts, strict=True))
+
+    async def _examine(self, peer: str, faults: tuple[LinkFault, ...]) -> PeerLinks:
+        """Tell a cut link from a host that is down, and from a firewall that drops the probes."""
+        state, node = self._ports.state(), self._ports.node
+        voters = (voter.name for voter in state.voters() if voter.name not in {node, peer})
+        helpers = [name for name in voters if not unreachable_since(state, name)][:HELPERS_MAX]
+        request = GetNodeObservationsRequest(probed_node=peer)
+        direct, *indirect = await asyncio.gather(
+            self._call(peer, HealthCheckRequest(), CALL_SECONDS),
+            *(self._call(helper, request, INDIRECT_SECONDS) for helper in helpers),
+        )
+        if direct is not None:  # The peer answers over QUIC, for example.
+            return PeerLinks(tuple(f for f in faults if f.role is LinkRole.MIGRATION))
+        replies = (reply for reply in indirect if isinstance(reply, NodeObservations))
+        is_up = any(reply.reaches_probed_node for reply in replies)
+        return PeerLinks(faults, is_cut=True) if is_up else PeerLinks()
+
+    async def _call(self, node: str, request: Value, seconds: float) -> Value | None:
+        with suppress(BlixardError, TimeoutError):
+            async with asyncio.timeout(seconds):
+                return await self._ports.call_peer(node, request)
+        return None
+
+
+def _recorded(state: ClusterState, node: str) -> dict[str, PeerLinks]:
+    health = health_of(state, node)
+    faults, cut = health.link_faults or (), health.cut_peers or ()
+    return {
+        peer: PeerLinks(tuple(fault for fault in faults if fault.peer == peer), peer in cut)
+        for peer in {fault.peer for fault in faults}
+    }
+
+
+def _faults(
+    peer: str, peer_links: list[Link], results: Mapping[str, ProbeResult]
+) -> tuple[LinkFault, ...]:
+    return tuple(
+        LinkFault(peer=peer, address=link.address, role=link.role, lost_bytes=result.lost_bytes)
+        for link in peer_links
+        if (result := results.get(link.address, ProbeResult())) != ProbeResult()
+    )
+
+
+def _is_silent(peer_links: list[Link], faults: tuple[LinkFault, ...]) -> bool:
+    """Return whether all cluster addresses of a peer are down."""
+    down = {fault.address for fault in faults if not fault.lost_bytes}
+    cluster = {link.address for link in peer_links if link.role is not LinkRole.MIGRATION}
+    return bool(cluster) and cluster <= down

@@ -1,0 +1,95 @@
+"""Chooses which links a node probes, and decides when a result counts. Pure."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Collection, Mapping
+from typing import NamedTuple
+
+from blixard.model.replicated.health import LinkFault, LinkRole
+from blixard.model.replicated.members import MemberRole
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
+from blixard.state.nodes.health import health_of
+from blixard.state.nodes.links import renews_through_peer
+
+ROTATING_PEERS = 2
+"""How many further peers a round probes in turn. Its cost then does not grow with the cluster."""
+SUSPECTS_MAX = 8
+"""The rotation pauses at this many suspects, which bounds the report when a switch fails."""
+
+
+class Link(NamedTuple):
+    """One ``HOST:PORT`` of a peer."""
+
+    address: str
+    role: LinkRole
+
+
+class PeerLinks(NamedTuple):
+    """What one round has found about a peer. The default value means that all links work."""
+
+    faults: tuple[LinkFault, ...] = ()
+    is_cut: bool = False
+
+
+def links_to(state: ClusterState, node: str, peer: str) -> list[Link]:
+    """Return the links from `node` to a peer. A node behind NAT has no link that probes can use."""
+    own, member = state.members.get(node), state.members[peer]
+    if own is None or own.relays or member.relays or not member.address:
+        return []
+    preferred, *standby = member.addresses
+    links = [Link(preferred, LinkRole.PREFERRED), *(Link(a, LinkRole.STANDBY) for a in standby)]
+    if address := health_of(state, peer).migration_address:
+        links.append(Link(address, LinkRole.MIGRATION))
+    return links
+
+
+def constant_peers(state: ClusterState, node: str) -> set[str]:
+    """Return the peers that a node probes in every round. The quorum depends on these links."""
+    member = state.members.get(node)
+    if member is None or member.role is not MemberRole.VOTER:
+        return set()
+    voters = (voter.name for voter in state.voters() if not unreachable_since(state, voter.name))
+    return {*voters, *(name for name in state.leases if renews_through_peer(state, name))} - {node}
+
+
+def next_in_turn(peers: Collection[str], last: str) -> list[str]:
+    """Return the peers that follow `last` in the order of their names."""
+    names = sorted(peers)
+    first = bisect_right(names, last)
+    return (names[first:] + names[:first])[:ROTATING_PEERS]
+
+
+class LinkHistory:
+    """Accepts a peer's result once two rounds in a row have had it, so one loss changes nothing."""
+
+    def __init__(self, confirmed: Mapping[str, PeerLinks]) -> None:
+        self.confirmed = dict(confirmed)
+        """The peers with faults."""
+        self._latest = dict(confirmed)
+
+    @property
+    def suspects(self) -> set[str]:
+        """The peers that have a fault, or had one in their last round."""
+        return {*self.confirmed, *self._latest}
+
+    def down_addresses(self) -> set[str]:
+        """Return the addresses that were down in their last round."""
+        faults = (fault for found in self._latest.values() for fault in found.faults)
+        return {fault.address for fault in faults if not fault.lost_bytes}
+
+    def record(self, results: Mapping[str, PeerLinks], members: Collection[str]) -> None:
+        """Record a round, and forget the peers that are no longer members."""
+        working = PeerLinks()
+        repeated = {
+            peer: found
+            for peer, found in results.items()
+            if found == self._latest.get(peer, working)
+        }
+
+        def faulty(by_peer: Mapping[str, PeerLinks]) -> dict[str, PeerLinks]:
+            return {p: found for p, found in by_peer.items() if found != working and p in members}
+
+        self.confirmed = faulty(self.confirmed | repeated)
+        self._latest = faulty({**self._latest, **results})

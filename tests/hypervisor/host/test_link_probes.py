@@ -1,0 +1,73 @@
+"""Probes between two network namespaces, over a real bridge that drops packets."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.hypervisor.host import link_probes
+from blixard.hypervisor.host.link_probes import LinkProber, ProbeResult
+from tests.support.network.nat import Host, NatNetwork, missing_prerequisite, nat_network
+
+pytestmark = pytest.mark.skipif(bool(missing_prerequisite()), reason=missing_prerequisite())
+
+UP, DOWN = ProbeResult(), ProbeResult(is_up=False)
+
+
+def run(host: Host, line: str) -> None:
+    subprocess.run(host.command(*line.split()), check=True)
+
+
+class Link:
+    """Two hosts on a switch."""
+
+    def __init__(self, net: NatNetwork, version: int) -> None:
+        self.switch, hosts = net.add_host(), []
+        run(self.switch, "ip link add br0 up type bridge")
+        for number in (1, 2):
+            mac, port = f"52:54:00:00:00:0{number}", f"port{number}"
+            hosts.append(net.add_guest(self.switch, "br0", f"10.9.0.{number}", mac, tap=port))
+            run(hosts[-1], f"ip address add fd09::{number}/64 dev eth0 nodad")
+        self.near, self.address = hosts[0], {4: "10.9.0.2:7002", 6: "[fd09::2]:7002"}[version]
+        run(self.switch, "nft add table bridge t")
+        run(self.switch, "nft add chain bridge t f { type filter hook forward priority 0 ; }")
+
+    def drop(self, match: str) -> None:
+        run(self.switch, "nft flush chain bridge t f")
+        run(self.switch, f"nft add rule bridge t f {match} drop")
+
+    def probe(self, *, checks_port: bool = False) -> ProbeResult:
+        with self.near.entered():
+            return LinkProber().probe([self.address], [self.address] * checks_port)[self.address]
+
+
+@pytest.fixture(params=[4, 6])
+def link(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Link]:
+    monkeypatch.setattr(link_probes, "CONNECT_SECONDS", 1.2)
+    with nat_network() as net:
+        yield Link(net, request.param)
+
+
+def test_lost_large_packets_are_told_from_a_dead_link(link: Link) -> None:
+    assert link.probe(checks_port=True) == UP
+    link.drop("meta length > 1400")
+    assert link.probe() == ProbeResult(lost_bytes=1500)
+    with link.near.entered():  # Debian 13 allows sockets that need no CAP_NET_RAW.
+        Path("/proc/sys/net/ipv4/ping_group_range").write_text("0 0")
+    assert link.probe() == ProbeResult(lost_bytes=1500)
+    link.drop("")
+    assert link.probe() == DOWN
+
+
+def test_firewall_is_a_fault_only_if_it_closes_the_port(link: Link) -> None:
+    link.drop("icmp type echo-request" if "." in link.address else "icmpv6 type echo-request")
+    assert link.probe() == UP
+    link.drop("tcp dport 7002")
+    assert (link.probe(), link.probe(checks_port=True)) == (UP, DOWN)
+
+
+def test_loopback_is_no_link() -> None:
+    assert not LinkProber().probe(["127.0.0.1:7002", "[::1]:7002"], ())
