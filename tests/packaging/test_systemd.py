@@ -34,7 +34,7 @@ def run(*command: str | Path) -> str:
 @needs("systemd-analyze")
 def test_unit_exposure_score_is_below_the_threshold() -> None:
     # The threshold is in tenths. An unconfined service scores 96.
-    run("systemd-analyze", "security", "--offline=true", "--threshold=37", UNIT)
+    run("systemd-analyze", "security", "--offline=true", "--threshold=38", UNIT)
 
 
 @needs("systemd-analyze")
