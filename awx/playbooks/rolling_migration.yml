@@ -9,6 +9,14 @@
         msg: The inventory has no hosts in the group blixard. Sync its source.
       when: groups.blixard | default([]) | length == 0
 
+    # Without the plan's artifact, the job would change every host.
+    - name: Fail if the approved plan has not reached this job
+      ansible.builtin.fail:
+        msg: The workflow's plan has not reached this job. Launch the workflow again.
+      when:
+        - awx_workflow_job_name | default('') is search('Patch the hosts$')
+        - not ansible_check_mode and blixard_approved_hosts is not defined
+
 - name: Upgrade and reboot the hosts in sequence
   ansible.builtin.import_playbook: blixard.core.rolling_migration
   vars:

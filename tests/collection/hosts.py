@@ -87,6 +87,7 @@ class Hosts:
             "blixard_baseline_directory": "{{ here }}",
             "blixard_doctor_command": [],
             "blixard_wait_for_ceph": False,  # the hosts share this machine's units
+            "blixard_check_host": False,  # the hosts share this machine's packages and links
             "blixard_guests_command": ["cat", "{{ here }}/guests"],
         }
         group = {"blixard": {"hosts": inventory, "vars": shared}}

@@ -55,3 +55,27 @@ def test_consent_for_the_osds_does_not_hide_a_refusal_for_the_monitor(tmp_path: 
     (tmp_path / "ceph").write_text("[ $1 = osd ] || exit 16")
     command = ["sh", str(ROLE / "files/ceph_may_stop.sh"), "0", "sh ceph", "osd.1", "mon.a"]
     assert subprocess.run(command, cwd=tmp_path, check=False).returncode == 1
+
+
+@pytest.mark.parametrize(
+    ("unit", "status", "clients"),
+    [
+        (f"ceph-{FSID}@osd.1", 0, ["cephadm"]),
+        ("ceph-osd@1", 0, ["ceph"]),
+        ("ceph-osd@1", 5, ["ceph", "cephadm"]),
+    ],
+)
+def test_cephadm_is_asked_about_its_daemons_and_if_the_client_fails(
+    tmp_path: Path, unit: str, status: int, clients: list[str]
+) -> None:
+    programs = {
+        "systemctl": f"echo {unit}.service loaded active running",
+        "ceph": f"echo ceph >>calls; exit {status}",
+        "cephadm": "echo cephadm >>calls",
+    }
+    for name, script in programs.items():
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+    command = ["sh", str(ROLE / "files/ceph_may_stop.sh"), "0", "", "osd.1"]
+    subprocess.run(command, cwd=tmp_path, env={"PATH": f"{tmp_path}:/usr/bin:/bin"}, check=True)
+    assert (tmp_path / "calls").read_text().split() == clients

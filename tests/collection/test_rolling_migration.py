@@ -185,3 +185,65 @@ def test_host_that_does_not_come_back_is_not_reported_as_rebooted(hosts: Hosts) 
     assert "0 of 1 hosts rebooted" in done
     assert re.search(r"node1: the host did not come back .* run the playbook again", done), done
     assert "uncordon" not in done
+
+
+def results(report: Path) -> list[str]:
+    return [item["result"] for item in json.loads(report.read_text())]
+
+
+@pytest.mark.long
+def test_a_host_that_the_approved_plan_omits_is_not_changed(
+    cluster: SmallCluster, hosts: Hosts
+) -> None:
+    report = hosts.root / "report.json"
+    hosts.need_reboot(["node1", "node2"])
+    code, done = hosts.run(blixard_approved_hosts=[])
+    assert code != 0 and (cluster.calls, hosts.reboots) == ([], []), done
+    code, done = hosts.run("-e", "blixard_approved_hosts=node2,node3", blixard_report=str(report))
+    assert code != 0 and "the approved plan omits it" in done, done
+    assert (hosts.reboots, results(report)) == (
+        ["node2"],
+        ["not approved", "done", "nothing to do"],
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("reboots_before_the_fault", [1, 2])
+def test_a_late_fault_stops_the_run_and_is_reported_for_its_host(
+    cluster: SmallCluster, hosts: Hosts, reboots_before_the_fault: int
+) -> None:
+    """The fault appears on node1 when node2 is drained, or when node2 has rebooted."""
+    skew = {"kind": "clock_skew", "subject": "node/node1", "node": "node1"}
+    skew |= {"summary": "the clock is wrong", "detail": "", "remedy": ""}
+    is_last_step = reboots_before_the_fault == 2
+
+    def has_fault() -> bool:
+        return len(hosts.reboots) == 2 if is_last_step else ("drain", "node2") in cluster.calls
+
+    cluster.leader = "node3"
+    cluster.problems = lambda: [skew] if has_fault() else []
+    hosts.need_reboot(["node1", "node2"])
+    report = hosts.root / "report.json"
+    code, done = hosts.run(blixard_health_timeout=2, blixard_report=str(report))
+    assert code != 0 and "node1 has become worse after its turn" in done, done
+    assert results(report) == ["failed", "done" if is_last_step else "stopped", "nothing to do"]
+    assert cluster.nodes["node1"]["state"] == "cordoned"
+
+    code, done = hosts.run(blixard_health_timeout=2)
+    assert code != 0 and "-e blixard_accept=clock_skew/node/node1" in done, done
+    assert len(hosts.reboots) == reboots_before_the_fault
+
+
+@pytest.mark.long
+def test_a_reason_that_outlasts_the_reboot_stops_the_run(hosts: Hosts) -> None:
+    tasks = hosts.root / "always.yml"
+    tasks.write_text("- ansible.builtin.set_fact: {blixard_reboot_reason: old firmware}\n")
+    code, done = hosts.run(blixard_reboot_check_tasks=str(tasks))
+    assert code != 0 and "the reason remains: old firmware" in done, done
+    assert len(hosts.reboots) == 1
+    code, done = hosts.run(
+        f"--limit={hosts.reboots[0]}",
+        blixard_reboot_check_tasks=str(tasks),
+        blixard_accept="reboot-reason",
+    )
+    assert code == 0, done

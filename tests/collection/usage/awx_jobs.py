@@ -50,6 +50,8 @@ class Jobs:
         self._awx = awx
         self._shell = shell
         self._count = 0
+        self.inherited: Json = {}
+        """The variables that a workflow gives its job, such as the artifacts of earlier jobs."""
 
     def sync(self, source: Json) -> Json:
         """Return the inventory that a source produces."""
@@ -71,7 +73,7 @@ class Jobs:
         private = self._shell.directory / f"job{self._count}"
         (private / "env").mkdir(parents=True)
         variables = answered(template["survey_spec"], answers) | {"awx_job_id": self._count}
-        (private / "env/extravars").write_text(extra_vars(variables))
+        (private / "env/extravars").write_text(extra_vars(variables | self.inherited))
         (private / "env/settings").write_text('{"pexpect_timeout": 0.2}')  # sees a cancel sooner
         flags = "-vvv" + " --diff" * template.get("diff_mode", False) + " --check" * check
         (private / "env/cmdline").write_text(flags)

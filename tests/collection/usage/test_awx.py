@@ -294,7 +294,15 @@ async def test_the_rolling_migration_is_planned_then_run(
     assert hosts.reboots == []
 
     # Fake guests cannot run the commands of the canary.
-    done = await asyncio.to_thread(jobs.run, "Blixard: Rolling migration", blixard_canary="no")
+    hosts.need_reboot(["node1"])
+    jobs.inherited = {"awx_workflow_job_name": "Blixard: Patch the hosts"}
+    with jobs.launch("Blixard: Rolling migration", blixard_canary="no") as unplanned:
+        assert await asyncio.to_thread(unplanned.wait) == "failed"
+    assert "plan has not reached this job" in unplanned.output
+    jobs.inherited |= plan.stats["artifact_data"]
+    with jobs.launch("Blixard: Rolling migration", blixard_canary="no") as done:
+        assert await asyncio.to_thread(done.wait) == "failed"
+    assert "the approved plan omits it" in done.output
     report = done.stats["artifact_data"]["blixard_rolling"]
     assert [item["node"] for item in report if item["rebooted"]] == hosts.reboots == ["node2"]
     assert await running(client) == homes

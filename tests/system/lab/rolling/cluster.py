@@ -29,6 +29,11 @@ NIC_FILE = "/etc/systemd/network/06-guest0.netdev"
 BOOT_SECONDS = 900.0
 LOST_PINGS_MAX = 10
 """A live migration can drop a few consecutive pings."""
+CANARY = {
+    "blixard_canary": True,
+    "blixard_verify_image": str(GUEST_IMAGE),
+    "blixard_verify_timeout": int(BOOT_SECONDS),
+}
 
 _NO_ADDRESS = "[Link]\nRequiredForOnline=no\n[Network]\nLinkLocalAddressing=no\n"
 _NETWORK_FILES = {
@@ -68,13 +73,13 @@ class RollingLab:
         """Start the rolling playbook without package upgrades."""
         return rolling(self.env, **variables)
 
-    def check_pings(self) -> None:
-        """Assert that every guest has kept its network since the last check."""
+    def check_pings(self, disconnected: Sequence[str] = ()) -> None:
+        """Assert that every guest answers. All but `disconnected` must have kept their network."""
         for name, pinger in self._pingers.items():
             results = pinger.take_results()
             summary = f"{name} answered {sum(results)} of {len(results)} pings"
             print(f"{summary}, and missed at most {longest_loss(results)} in a row")
-            assert longest_loss(results) <= LOST_PINGS_MAX, summary
+            assert name in disconnected or longest_loss(results) <= LOST_PINGS_MAX, summary
 
 
 @contextmanager

@@ -19,8 +19,7 @@ from tests.support.waiting import wait_until
 from tests.system.lab.drains.nodes import REBOOT_REQUIRED, ask_for_reboot, rebooted_hosts, states
 from tests.system.lab.moves.cluster import NAMES
 from tests.system.lab.rolling.cluster import (
-    BOOT_SECONDS,
-    GUEST_IMAGE,
+    CANARY,
     NIC_FILE,
     RollingLab,
     restore_guest_nic,
@@ -32,11 +31,6 @@ pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOU
 FIRST = NAMES[0]
 QEMU = "/usr/bin/qemu-system-x86_64"
 MOUNT = "echo '/mnt/shared /srv none bind' >/etc/fstab; mountpoint -q /srv || mount /srv"
-CANARY = {
-    "blixard_canary": True,
-    "blixard_verify_image": str(GUEST_IMAGE),
-    "blixard_verify_timeout": int(BOOT_SECONDS),
-}
 
 
 @pytest.fixture(scope="module")

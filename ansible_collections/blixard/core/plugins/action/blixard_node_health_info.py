@@ -15,4 +15,7 @@ class ActionModule(ApiAction):
     SPEC = NODE_HEALTH_INFO
 
     def perform(self, client, params):
+        if params["inspect_host"] and self._connection.transport != "local":
+            warning = "inspect_host has no effect, because the task runs on the controller: use the node's Unix socket as the endpoint"
+            return dict(info(client, dict(params, inspect_host=False)), warnings=[warning])
         return info(client, params)

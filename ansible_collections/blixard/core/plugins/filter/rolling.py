@@ -13,6 +13,7 @@ class FilterModule:
     def filters(self):
         return {
             "rolling_turns": _rolling.batches,
+            "rolling_faults": _rolling.faults,
             "rolling_forecast": _rolling.forecast,
             "rolling_table": _rolling.table,
         }

@@ -29,6 +29,11 @@ DOCUMENTATION:
       description: An entry C(canary/NETWORK) omits that network.
       type: list
       elements: str
+    avoided:
+      description: The nodes that take part in a check only if no other node can.
+      type: list
+      elements: str
+      version_added: 0.19.0
 
 EXAMPLES: |
   - name: Plan the checks of one updated host

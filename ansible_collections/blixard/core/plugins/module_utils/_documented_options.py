@@ -314,7 +314,8 @@ MODULES = {
     'blixard_node_health_info': {
         'name': {'type': 'str', 'required': True},
         'baseline': {'type': 'dict'},
-        'scope': {'type': 'str', 'default': 'host', 'choices': ['host', 'protection']},
+        'scope': {'type': 'str', 'default': 'host', 'choices': ['host', 'protection', 'in_service']},
+        'inspect_host': {'type': 'bool', 'default': False},
         'findings': {'type': 'list', 'elements': 'dict', 'default': []},
         'accept': {'type': 'list', 'elements': 'str', 'default': []},
         'wait_timeout': {'type': 'float', 'default': 300.0},

@@ -24,6 +24,8 @@ NODE_KINDS = frozenset(
 PATH_KINDS = frozenset(["network_path_down", "relay_unreachable"])
 PROTECTION_KINDS = frozenset(["replication_lagging", "replica_damaged", "ha_vm_unprotected", "ha_vm_down", "pool_degraded"])
 """These problems can last for as long as the node is cordoned."""
+SIDE_EFFECT_KINDS = PATH_KINDS | {"node_disk_low"}
+"""The maintenance of another host can cause these problems, because that host is down or its VMs have arrived."""
 
 
 def describe(name, reports, findings):
@@ -46,7 +48,11 @@ def describe(name, reports, findings):
 
 def regressions(before, after, scope, accepted=()):
     """Return what is worse in `after`, each with an `id` and a `message`."""
-    found = dict(_lost_components(before, after)) if scope == "host" else {}
+    found = {}
+    if scope != "protection":
+        found.update(_lost_components(before, after))
+        if "host" in before and "host" in after:
+            found.update(_host_regressions(before["host"], after["host"]))
     found.update(_new_problems(before, after, scope))
     return [{"id": key, "message": message} for key, message in sorted(found.items()) if key not in accepted]
 
@@ -105,6 +111,22 @@ def _lost_components(before, after):
             yield key, "missing or unusable on the host"
 
 
+def _host_regressions(before, after):
+    for key, old in before["quantities"].items():
+        # A lost link has no MTU and no speed, and is reported once.
+        new = after["quantities"].get(key, dict(old, value=0) if key.startswith(("link/", "raid/")) else old)
+        if new["value"] < old["value"]:
+            yield key, new["text"].replace("{before}", str(old["value"])).replace("{after}", str(new["value"]))
+    for unit in set(after["failed_units"]) - set(before["failed_units"]):
+        yield "unit/" + unit, "the unit has failed: see 'journalctl -u {0}' on the host".format(unit)
+
+
+def _is_in_scope(problem, node, scope):
+    if scope == "in_service":
+        return _scope_of(problem, node) == "host" and problem["kind"] not in SIDE_EFFECT_KINDS
+    return _scope_of(problem, node) == scope
+
+
 def _scope_of(problem, node):
     kind, is_on_node = problem["kind"], problem["node"] == node
     if kind in PROTECTION_KINDS or (kind == "vm_down" and is_on_node):
@@ -117,7 +139,7 @@ def _new_problems(before, after, scope):
         return health["omitted"].get(kind, 0) + sum(problem["kind"] == kind for problem in health["problems"])
 
     known = {(problem["kind"], problem["subject"]) for problem in before["problems"]}
-    for problem in (problem for problem in after["problems"] if _scope_of(problem, after["node"]) == scope):
+    for problem in (problem for problem in after["problems"] if _is_in_scope(problem, after["node"], scope)):
         kind = problem["kind"]
         if kind in before["omitted"] or kind in after["omitted"]:  # the API has truncated a list
             if count(after, kind) > count(before, kind):

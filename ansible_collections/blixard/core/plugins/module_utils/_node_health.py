@@ -10,6 +10,7 @@ import time
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._health_comparison import describe, regressions
+from ansible_collections.blixard.core.plugins.module_utils._host_health import inspect
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH, LIST, MEMBERS
 
 POLL_SECONDS = 2.0
@@ -32,6 +33,8 @@ def info(client, params):
             if baseline and params["scope"] == "host" and _runs_vms(client, name):
                 _require_reports_within(client, elapsed, is_last)
             health = describe(name, _read_reports(client, name), params["findings"])
+            if params.get("inspect_host"):
+                health["host"] = inspect()
         except ApiError as error:
             if is_last or error.code not in ("unavailable", "deadline_exceeded"):
                 raise

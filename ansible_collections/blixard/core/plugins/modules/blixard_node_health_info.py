@@ -29,9 +29,18 @@ options:
       - V(host) compares the host's components and problems, after the node has checked them again.
       - V(protection) compares the replicas and the high availability of all VMs, which may recover only when the node
         is active.
+      - V(in_service) is like V(host), for a node that has passed that comparison while other hosts are in maintenance. It
+        uses the node's latest reports, and omits network paths, relays and disk space. Added in version 0.19.0.
     type: str
-    choices: [host, protection]
+    choices: [host, protection, in_service]
     default: host
+  inspect_host:
+    description:
+      - Also read the working ports, the MTU and the speed of the links, the software RAID arrays and the failed systemd units.
+      - The module reads them on the host of the task, which must be the node's host.
+    type: bool
+    default: false
+    version_added: 0.19.0
   findings:
     description: The output of C(blixard doctor --output json) on the host, to compare the installed software as well.
     type: list

@@ -6,6 +6,8 @@
 
 from __future__ import annotations
 
+import textwrap
+
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
 
 MIGRATION_WAYS = ("live", "offline", "restart")
@@ -20,7 +22,8 @@ def batches(hosts, seen, at_once=1, without_majority=False):
     of its own.
 
     :param hosts: the hosts, each with `host`, `node`, `due`, `left` and `steers`. A host with `unchecked` was changed
-        by an earlier run, and must pass its checks before another host is changed.
+        by an earlier run, and must pass its checks before another host is changed. A host with `cordoned` has failed
+        them while it had its VMs, and precedes a host that was drained at that time.
     :param seen: the result of blixard_node_info.
     """
     members = {node["name"]: node["member"] or {} for node in seen["nodes"]}
@@ -29,7 +32,7 @@ def batches(hosts, seen, at_once=1, without_majority=False):
         return bool(members.get(work["node"], {}).get("leads"))
 
     due = [work for work in hosts if work["due"]]
-    due.sort(key=lambda work: (work["steers"], not work["left"], not work.get("unchecked"), leads(work)))
+    due.sort(key=lambda work: (work["steers"], not work["left"], not work.get("cordoned"), not work.get("unchecked"), leads(work)))
     most_voters = at_once if without_majority else max(1, seen["can_miss"])
     found = []
     while due:
@@ -56,16 +59,37 @@ def forecast(hosts, order):
     by_host = {work["host"]: work for work in hosts}
     lines = []
     for work in hosts:
-        if not work["due"]:
+        if work.get("unapproved"):
+            lines.append("{0}: not in blixard_approved_hosts".format(work["host"]))
+        elif not work["due"]:
             lines.append("{0}: nothing to do".format(work["host"]))
     plans = [by_host[host] for batch in order for host in batch]
     for work in plans:
         lines.append("{0}: {1}".format(work["host"], _reasons(work)))
+        lines += _package_lines(work["packages"])
         lines += ["  " + _step(step) for step in _steps(work["plan"])]
     if any(_steps(work["plan"]) for work in plans):
         lines += ["", "Totals for each value of blixard_return:"]
         lines += ["  {0:7} {1}".format(which + ":", _totals(plans, which)) for which in ("pinned", "all", "none")]
     return "\n".join(lines)
+
+
+def _package_lines(packages):
+    indents = {"initial_indent": "  packages: ", "subsequent_indent": "    "}
+    return textwrap.wrap(", ".join(sorted(packages)), width=100, break_on_hyphens=False, break_long_words=False, **indents)
+
+
+def faults(results, hosts, accepted=()):
+    """Return a message for each host that is worse than its baseline, or that could not be compared."""
+    found = {}
+    for host, result in zip(hosts, results):
+        if "regressions" not in result:
+            found[host] = "{0} cannot be compared with its baseline: {1}".format(host, result.get("msg", "no answer"))
+        elif result["regressions"]:
+            ids = ",".join([*accepted, *(regression["id"] for regression in result["regressions"])])
+            text = "{0} has become worse after its turn: {1}. If this is intended, run the playbook with -e blixard_accept={2}"
+            found[host] = text.format(host, result["msg"], ids)
+    return found
 
 
 def _drain_reasons(host):
@@ -83,6 +107,8 @@ def _reasons(work):
         reasons.append("{0} package{1} to upgrade".format(count, "" if count == 1 else "s"))
     if work["left"]:
         reasons.append(RESUMED_REASON)
+    elif work.get("unchecked"):
+        reasons.append("unchecked after an earlier run")
     text = ", ".join(reasons) or "custom upgrade tasks"
     if _drain_reasons(work):
         return text

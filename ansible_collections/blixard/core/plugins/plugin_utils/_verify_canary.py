@@ -22,11 +22,14 @@ from ansible_collections.blixard.core.plugins.plugin_utils._verify_plan import (
 _NO_LIMITS = Limits(allow_emulation=True, min_mtu=0, min_mbit=0, max_flush_ms=0)
 
 
-def plan(description, host, nodes, networks, accepted=()):
-    """Return the hosts, the steps, and the ends of the names of the guests that the host's cordon must admit."""
+def plan(description, host, nodes, networks, accepted=(), avoided=()):
+    """Return the hosts, the steps, and the ends of the names of the guests that the host's cordon must admit.
+
+    :param avoided: the nodes that are peers only where no other node can be.
+    """
     own = next(node for node in nodes if node["name"] == description["node"])
     others = [node for node in nodes if node is not own and _accepts_vms(node)]
-    others.sort(key=lambda node: -len(set(node["networks"]).intersection(own["networks"])))
+    others.sort(key=lambda node: (node["name"] in avoided, -len(set(node["networks"]).intersection(own["networks"]))))
     peers = {f"node {node['name']}": {"node": node["name"]} for node in others}
     hosts, main_peer = _hosts({host: description, **peers}, nodes), next(iter(peers), "")
     tests = list(_network_tests(networks, hosts, host, accepted))
@@ -59,7 +62,7 @@ def plan(description, host, nodes, networks, accepted=()):
 
 
 def verdict(observations, plan):
-    """Return a line for each result, and a line with a remedy for each failure."""
+    """Return a line for each result, a line with a remedy for each failure, and the other nodes that may be the cause."""
     rows = [row for step in plan["steps"] if step["id"] in observations for row in _rows(step, plan["hosts"], observations[step["id"]])]
 
     def line(row):
@@ -68,7 +71,20 @@ def verdict(observations, plan):
     return {
         "results": [f"{row['status']}: {line(row)}" for row in rows],
         "failures": [f"{line(row)}. {row['remedy']}" for row in rows if row["status"] == "fail"],
+        "suspects": _suspects(observations, plan),
     }
+
+
+def _suspects(observations, plan):
+    """Return the peers of the failed steps, if each such step has a peer, and another node could replace them."""
+    hosts, peers = plan["hosts"], set()
+    for step in (step for step in plan["steps"] if step["id"] in observations):
+        if any(row["status"] == "fail" for row in _rows(step, hosts, observations[step["id"]])):
+            peer = step.get("guest_host") or next(iter(step["hosts"][1:]), None)
+            if peer is None:
+                return []
+            peers.add(peer)
+    return sorted(hosts[peer]["node"] for peer in peers) if len(peers) < len(hosts) - 1 else []
 
 
 def _accepts_vms(node):

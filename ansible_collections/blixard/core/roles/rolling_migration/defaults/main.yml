@@ -31,6 +31,8 @@ blixard_health_timeout: 600
 blixard_recovery_timeout: 1800
 blixard_accept: []
 blixard_canary: false
+blixard_check_host: true
+blixard_soak_time: 0
 blixard_baseline_directory: /var/lib
 blixard_doctor_command: [blixard, doctor, --no-probe, --output, json]
 blixard_guests_command: [virsh, --connect, qemu:///system, list, --uuid, --name]

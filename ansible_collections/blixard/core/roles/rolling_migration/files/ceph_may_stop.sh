@@ -8,9 +8,16 @@ set -uf
 deadline=$(($(date +%s) + $1))
 ceph=$2
 shift 2
+fallback=
 if [ -z "$ceph" ]; then
     ceph=ceph
-    if ! command -v ceph >/dev/null && command -v cephadm >/dev/null; then ceph='cephadm shell -- ceph'; fi
+    # The host's own client can be too old for the keys of a cluster that cephadm manages.
+    if command -v cephadm >/dev/null; then
+        fallback='cephadm shell -- ceph'
+        if systemctl list-units --plain --no-legend --full 'ceph-*@*' 2>/dev/null | grep -qE '^ceph-[0-9a-f-]{36}@'; then
+            ceph=$fallback fallback=ceph
+        fi
+    fi
 fi
 
 # Ceph must judge all daemons of a type together, because they stop together.
@@ -29,8 +36,13 @@ while :; do
     # EAGAIN, EBUSY and timeouts can end by themselves, unlike a missing key or program.
     11 | 16 | 110 | 124) ;;
     *)
+        if [ -n "$fallback" ]; then
+            ceph=$fallback fallback=
+            continue
+        fi
         echo "cannot ask Ceph whether $* may stop: $answer." \
-            "Set blixard_ceph_admin_host to a host on which '$ceph status' works as root, and run the playbook again"
+            "Set blixard_ceph_admin_host to a host on which '$ceph status' works as root," \
+            "or blixard_ceph_command to a client that can read the cluster's keys, and run the playbook again"
         exit 2
         ;;
     esac

@@ -1,7 +1,17 @@
 #!/bin/sh
 # Prints one line for each reason why this host needs a reboot, or nothing if there is none.
-#   why_reboot.sh HOURS    maximum uptime; 0 means no limit
+#   why_reboot.sh HOURS ACCEPTED...
+# HOURS is the maximum uptime; 0 means no limit. ACCEPTED are the entries of blixard_accept.
 export LC_ALL=C
+
+accepted=" $* "
+# kernel_reason NAME MESSAGE
+kernel_reason() {
+    case $accepted in
+    *" kernel/$1 "*) ;;
+    *) echo "$2" ;;
+    esac
+}
 
 if [ -e /run/reboot-required ]; then
     packages=$(sort -u /run/reboot-required.pkgs 2>/dev/null | tr '\n' ' ')
@@ -24,10 +34,10 @@ newest=$(
     done | sort -V | tail -n 1
 )
 if [ -n "$newest" ] && [ "$(printf '%s\n' "$running" "$newest" | sort -V | tail -n 1)" != "$running" ]; then
-    echo "kernel $newest is installed, but $running is running"
+    kernel_reason "$newest" "kernel $newest is installed, but $running is running"
 elif command -v needrestart >/dev/null; then
     case $(needrestart -b -k 2>/dev/null | sed -n 's/^NEEDRESTART-KSTA: *//p') in
-    2 | 3) echo "needrestart reports that the installed kernel differs from the running kernel" ;;
+    2 | 3) kernel_reason needrestart "needrestart reports that the installed kernel differs from the running kernel" ;;
     esac
 fi
 

@@ -56,7 +56,7 @@ argument_specs:
         default: ""
         version_added: 0.18.0
       blixard_ceph_command:
-        description: The command for Ceph's CLI. If empty, C(ceph) or else C(cephadm shell -- ceph).
+        description: The command for Ceph's CLI. If empty, C(cephadm shell -- ceph) on a host with cephadm's daemons, or else C(ceph).
         type: str
         default: ""
         version_added: 0.18.0
@@ -201,6 +201,7 @@ argument_specs:
         description:
           - Differences that do not stop the run, as the report names them, such as V(pool/nas).
           - V(canary/NETWORK) omits a network from the canary.
+          - With V(kernel/VERSION), that kernel is no reason for a reboot, and a host need not boot it.
         type: list
         elements: str
         default: []
@@ -211,6 +212,28 @@ argument_specs:
         type: bool
         default: false
         version_added: 0.18.0
+      blixard_check_host:
+        description:
+          - Check the packages, the initramfs and C(/boot) before a reboot, and compare the host's links, software RAID
+            arrays and failed units with its baseline.
+        type: bool
+        default: true
+        version_added: 0.19.0
+      blixard_soak_time:
+        description:
+          - Seconds to wait after the first host or batch has its VMs back, so that a late fault stops the run before the
+            second host.
+        type: int
+        default: 0
+        version_added: 0.19.0
+      blixard_approved_hosts:
+        description:
+          - The only hosts that the run may change. If another host needs maintenance, the run reports that and fails at
+            its end. By default, the run may change all hosts.
+          - Check mode provides the hosts of its plan as an artifact of this name.
+        type: list
+        elements: str
+        version_added: 0.19.0
       blixard_baseline_directory:
         description:
           - Directory on the host for the record of its health before its turn. It must survive a reboot.

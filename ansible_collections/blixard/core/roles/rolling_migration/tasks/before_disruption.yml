@@ -6,6 +6,10 @@
   ansible.builtin.include_tasks: ceph.yml
   when: blixard_step != 'drain' and blixard_checks_ceph
 
+- name: Check the hosts that have had their turn
+  ansible.builtin.include_tasks: compare_passed.yml
+  when: blixard_passed_hosts | length > 0
+
 - name: Wait until etcd has quorum without this host
   ansible.builtin.command:
     argv: "{{ blixard_etcd_spare_command }}"

@@ -7,6 +7,7 @@
     name: "{{ blixard_member }}"
     baseline: "{{ blixard_baseline }}"
     findings: "{{ blixard_findings }}"
+    inspect_host: "{{ blixard_check_host }}"
     accept: "{{ blixard_accepted }}"
     wait_timeout: "{{ blixard_health_timeout }}"
   environment: "{{ blixard_host_environment }}"

@@ -1,10 +1,13 @@
 ---
 - name: Record the failure
   ansible.builtin.set_fact:
-    blixard_failure: "{{ ansible_failed_task.name }}: {{ blixard_failure_details | select | join(': ') }}"
+    blixard_failure: >-
+      {{ 'stopped because of ' ~ blixard_faults_of_others | join(', ') if blixard_faults_of_others is defined
+         else ansible_failed_task.name }}: {{ blixard_failure_details | select | join(': ') }}
   vars:
     blixard_failure_details: >-
-      {{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default('')] }}
+      {{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default(''),
+          ansible_failed_result.stdout | default('') | regex_search('(.*\n){0,12}dpkg: error.*\n?.*')] }}
 
 - name: Cordon a host that has failed its checks without having been drained
   ansible.builtin.include_tasks: cordon.yml

@@ -3,12 +3,25 @@
 - name: Report the plan for all hosts
   run_once: true
   vars:
-    blixard_plan_lines: "{{ (blixard_works | blixard.core.rolling_forecast(blixard_turns)).splitlines() }}"
+    blixard_plan_lines: >-
+      {{ (blixard_works | blixard.core.rolling_forecast(blixard_turns)).splitlines()
+         + (['', 'The run cannot start now: ' ~ blixard_lock_preview.error.message]
+            if blixard_lock_preview.error is defined else []) }}
   block:
+    - name: Check whether the maintenance lock is free
+      blixard.core.blixard_maintenance_lock:
+        quorum: ignore
+      environment: "{{ blixard_host_environment }}"
+      register: blixard_lock_preview
+      changed_when: false
+      failed_when: false
+
+    # AWX passes the artifacts of a job to the later jobs of its workflow as variables.
     - name: Save the plan as an artifact
       ansible.builtin.set_stats:
         data:
           blixard_rolling_plan: "{{ blixard_plan_lines }}"
+          blixard_approved_hosts: "{{ blixard_turns | flatten }}"
         aggregate: false
 
     - name: Show the plan

@@ -35,6 +35,10 @@
       timeout: "{{ blixard_task_timeout }}"
   when: blixard_after_tasks | length > 0 and (blixard_left or blixard_serviced) and not blixard_taken_out
 
+- name: Check the reason for the reboot again
+  ansible.builtin.include_tasks: why_again.yml
+  when: blixard_rebooted is defined and blixard_detects_reasons
+
 - name: Compare the host with its baseline
   ansible.builtin.import_tasks: compare.yml
 

@@ -1,6 +1,15 @@
 ---
 - name: Process the host
   block:
+    - name: Give late faults of the first host time to appear
+      ansible.builtin.pause:
+        seconds: "{{ blixard_soak_time }}"
+      when: blixard_soak_time | int > 0 and blixard_turns.index(blixard_turn) == 1
+
+    - name: Start the host's turn
+      ansible.builtin.debug:
+        msg: "host {{ (blixard_turns | flatten).index(inventory_hostname) + 1 }} of {{ blixard_turns | flatten | length }}"
+
     - name: Wait until the node is ready
       blixard.core.blixard_node_info:
         include_witness: true
@@ -25,6 +34,13 @@
     - name: Record the health baseline
       ansible.builtin.include_tasks: baseline.yml
       when: not blixard_has_baseline
+
+    # Otherwise each run would schedule another reboot of this host, and succeed.
+    - name: Check the reason for the reboot that followed the last run
+      ansible.builtin.include_tasks: why_again.yml
+      when:
+        - blixard_steers and blixard_left and blixard_detects_reasons
+        - blixard_baseline.boot_id | default(blixard_boot.stdout) != blixard_boot.stdout
 
     - name: Ask the cluster before the upgrade
       ansible.builtin.include_tasks: before_disruption.yml
@@ -63,6 +79,20 @@
     - name: Mark the host as done
       ansible.builtin.set_fact:
         blixard_done: true
+        # Other hosts cannot evaluate this host's role variables.
+        blixard_passed:
+          node: "{{ blixard_member }}"
+          baseline: "{{ blixard_baseline }}"
+          findings: "{{ blixard_findings }}"
+          accepted: "{{ blixard_accepted }}"
+          inspect_host: "{{ blixard_check_host }}"
+          host_environment: "{{ blixard_host_environment }}"
+
+    - name: Stop because of a node with which the canary has failed
+      ansible.builtin.include_tasks: stop.yml
+      vars:
+        blixard_faults: "{{ dict(blixard_suspect_hosts | product([blixard_suspicion])) }}"
+      when: blixard_suspects is defined
   rescue:
     - name: Handle the failure
       ansible.builtin.include_tasks: failed.yml

@@ -27,9 +27,9 @@
       packages: "{{ blixard_due }}"
       left: "{{ blixard_left }}"
       unchecked: "{{ blixard_has_baseline }}"
-      due: >-
-        {{ (blixard_why | default([]) + blixard_to_renew) | length > 0 or blixard_to_upgrade or blixard_left
-           or blixard_has_baseline }}
+      cordoned: "{{ blixard_left and blixard_record.state == 'cordoned' }}"
+      due: "{{ blixard_has_work and blixard_is_approved }}"
+      unapproved: "{{ blixard_has_work and not blixard_is_approved }}"
       steers: "{{ blixard_steers }}"
       plan: "{{ blixard_plan.operation | default(none) }}"
       homes: >-

@@ -21,6 +21,10 @@
     loop_var: blixard_turn
     label: "{{ blixard_turn | join(', ') }}"
 
+- name: Check the hosts that the run has changed
+  ansible.builtin.include_tasks: conclude.yml
+  when: blixard_done and not blixard_reboots or inventory_hostname in blixard_known_faults
+
 - name: Admit other runs, unless a host has yet to reboot
   ansible.builtin.include_tasks: unlock.yml
   when: ansible_play_hosts | map('extract', hostvars, 'blixard_reboots') | select | length == 0

@@ -2,16 +2,14 @@
 - name: Update the package lists
   ansible.builtin.apt:
     update_cache: true
-    cache_valid_time: 3600
   register: blixard_lists
   changed_when: false
   failed_when: false
+  when: not ansible_check_mode
 
 - name: Simulate the upgrade
   ansible.builtin.command:
-    argv: [apt-get, --simulate, --quiet, --with-new-pkgs, upgrade]
-  environment:
-    LC_ALL: C
+    argv: "{{ blixard_packages_script + ['preview' if ansible_check_mode else 'simulate'] + blixard_packages_arguments }}"
   register: blixard_simulated
   changed_when: false
   failed_when: false

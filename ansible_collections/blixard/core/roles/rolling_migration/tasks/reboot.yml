@@ -1,4 +1,8 @@
 ---
+- name: Refuse an unsafe reboot
+  ansible.builtin.include_tasks: bootable.yml
+  when: blixard_check_host | bool
+
 - name: List the guests that are still running
   ansible.builtin.command:
     argv: "{{ blixard_guests_command | blixard.core.as_list('command') }}"

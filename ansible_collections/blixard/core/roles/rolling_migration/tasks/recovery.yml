@@ -17,9 +17,3 @@
       the VMs have not recovered within {{ blixard_recovery_timeout }} s: {{ blixard_compared.msg }}.
       {{ blixard_accept_advice }}
   when: blixard_compared.regressions | default([]) | length > 0
-
-- name: Delete the health baseline
-  ansible.builtin.file:
-    path: "{{ blixard_baseline_file }}"
-    state: absent
-  changed_when: false

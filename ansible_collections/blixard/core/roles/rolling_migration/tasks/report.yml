@@ -21,4 +21,4 @@
 
 - name: Fail if the host has failed
   ansible.builtin.include_tasks: failure.yml
-  when: blixard_failure | length > 0
+  when: blixard_failure | length > 0 or blixard_work.unapproved

@@ -1,4 +1,11 @@
 ---
+# An upgrade or custom tasks on the drained host may still repair it. reboot.yml checks in every case.
+- name: Refuse to drain a host for an unsafe reboot
+  ansible.builtin.include_tasks: bootable.yml
+  when:
+    - blixard_check_host | bool and blixard_why | length > 0 and blixard_drained_tasks | length == 0
+    - not (blixard_upgrade == 'drained' and blixard_to_upgrade or blixard_changes_release)
+
 - name: Run the custom tasks before the drain
   ansible.builtin.include_tasks:
     file: "{{ blixard_before_tasks | realpath }}"

@@ -35,13 +35,24 @@ blixard_foreign: >-
      | rejectattr(0, 'in', (blixard_elsewhere | default(blixard_vms)).vms | default([]) | map(attribute='uuid') | list)
      | map('last') | map('trim') | reject('in', blixard_expendable_guests | blixard.core.as_list) }}
 
-# The packages that have an upgrade.
+blixard_boot_directory: /boot
+blixard_packages_script: [sh, -c, "{{ lookup('ansible.builtin.file', 'packages.sh') }}", packages.sh]
+blixard_packages_arguments: "{{ [blixard_boot_directory] + blixard_accepted }}"
+
+# The packages that have an upgrade, or whose installation is unfinished.
 blixard_due: >-
-  {{ blixard_simulated.stdout_lines | default([]) | select('match', 'Inst ')
-     | map('regex_replace', '^Inst (\S+).*$', '\1') }}
+  {{ blixard_simulated.stdout_lines | default([]) | select('match', '(Inst|Conf) ')
+     | map('regex_replace', '^\S+ ([^\s:]+).*$', '\1') | unique | list }}
 blixard_to_upgrade: >-
   {{ blixard_upgrade != 'never' and (blixard_due | length > 0 or blixard_upgrade_tasks | length > 0)
      and not blixard_changes_release }}
+
+blixard_has_work: >-
+  {{ (blixard_why | default([]) + blixard_to_renew) | length > 0 or blixard_to_upgrade or blixard_left
+     or blixard_has_baseline }}
+blixard_is_approved: >-
+  {{ inventory_hostname
+     in blixard_approved_hosts | default([inventory_hostname]) | blixard.core.as_list | map('string') | list }}
 
 # The VMs that run in an outdated QEMU, and those of them that a drain gives a new process.
 blixard_qemu_runtime_directory: /run/libvirt/qemu
@@ -68,7 +79,7 @@ blixard_tied_to_release: >-
       + blixard_hyperv_specs | selectattr('max_vcpus') | selectattr('max_vcpus', 'gt', 1) | list)
      | map(attribute='name') | unique | list }}
 
-# The health of the host before its turn. The file exists until the host has passed all checks.
+# The health of the host before its turn. The file exists until the host has passed the last comparison of a run.
 blixard_baseline_file: "{{ blixard_baseline_directory }}/blixard-baseline-{{ blixard_member }}.json"
 blixard_has_baseline: "{{ blixard_stored_baseline.stdout | default('') | length > 0 }}"
 blixard_baseline: >-
@@ -78,6 +89,36 @@ blixard_accepted: "{{ blixard_accept | blixard.core.as_list }}"
 blixard_accept_advice: >-
   If this is intended, run the playbook with
   -e blixard_accept={{ (blixard_accepted + blixard_compared.regressions | map(attribute='id') | list) | join(',') }}
+
+# The hosts that have passed their checks in this run, and the faults that later turns have found on other hosts.
+blixard_passed_hosts: >-
+  {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'blixard_done')) | selectattr(1)
+     | map('first') | list }}
+blixard_known_faults: >-
+  {{ ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_faults_of_others', default={}) | list | combine }}
+blixard_late_fault: >-
+  {{ blixard_known_faults[inventory_hostname] if inventory_hostname in blixard_known_faults
+     else '' if blixard_last_compared is skipped
+     else ([blixard_last_compared] | blixard.core.rolling_faults([inventory_hostname], blixard_accepted)).values() | join }}
+
+# The nodes with which the canary has failed, although it has passed with others. A node outside the play keeps its name.
+blixard_suspect_hosts: >-
+  {{ blixard_works | selectattr('node', 'in', blixard_suspects) | map(attribute='host') | list
+     + blixard_suspects | difference(blixard_works | map(attribute='node') | list) }}
+blixard_suspicion: >-
+  {{ blixard_suspects | join(' or ') }} is probably faulty, because {{ blixard_member }} passes the canary only with other
+  nodes. At first, {{ blixard_canary_failure }}
+
+# A reason that has outlasted the reboot, and its ID for blixard_accept. The boot resets /run and the uptime, so only
+# the default detection's reasons about the kernel can be old.
+blixard_remaining_reason: >-
+  {{ ([blixard_reboot_reason] | intersect(blixard_why) if blixard_reboot_check_tasks | length > 0
+      else blixard_reasons.stdout_lines | select('match', '(kernel|needrestart) ')) | join }}
+blixard_remaining_id: >-
+  {{ 'reboot-reason' if blixard_reboot_check_tasks | length > 0
+     else 'kernel/' ~ (blixard_remaining_reason | regex_replace('^kernel ', '')).split() | first }}
+
+blixard_detects_reasons: "{{ blixard_reboot_reason is not defined or blixard_reboot_check_tasks | length > 0 }}"
 
 # The task file that detects whether the host needs a reboot.
 blixard_check_file: >-
@@ -116,6 +157,8 @@ blixard_checks:
     message: >-
       VMs with hyperv and several vCPUs cannot be live-migrated to Debian 13:
       {{ blixard_tied_to_release | join(', ') }}. Stop them, or set blixard_unmovable=shut_down
+  - failed: "{{ not blixard_is_approved and (blixard_left or blixard_has_baseline) }}"
+    message: "another run has left this host unfinished, and the approved plan omits it: make a new plan"
   # While an interrupted run has left a host drained, the other nodes may lack capacity. Each drain
   # is checked again when its batch starts.
   - failed: "{{ blixard_plan.error is defined and (blixard_left or blixard_expected | length == 0) }}"
@@ -200,6 +243,7 @@ blixard_stands: >-
      else 'The node is left as it is: run the playbook again when the lock is free' if blixard_lost_lock
      else 'The node is active again.'
        if 'active' in [blixard_reverted.node.state | default(''), blixard_returned.node.state | default('')]
+          and not blixard_failed_late | default(false)
      else 'The node stays cordoned, as it was before the run.' if blixard_taken_out
      else 'The node stays cordoned: repair the cause, and run the playbook again' }}
 
@@ -208,7 +252,10 @@ blixard_became:
   host: "{{ inventory_hostname }}"
   node: "{{ blixard_member }}"
   result: >-
-    {{ 'failed' if blixard_failure else 'reboots' if blixard_reboots else 'done' if blixard_done
+    {{ ('done' if blixard_done else 'stopped')
+         if blixard_faults_of_others is defined and not blixard_failed_late | default(false)
+       else 'failed' if blixard_failure else 'reboots' if blixard_reboots else 'done' if blixard_done
+       else 'not approved' if blixard_work.unapproved
        else 'not reached' if blixard_work.due else 'nothing to do' }}
   why: "{{ blixard_why | default([]) }}"
   outdated: "{{ blixard_to_renew }}"
@@ -224,6 +271,7 @@ blixard_became:
     {{ 'the host did not come back from its reboot (' ~ blixard_rebooted.msg | default('')
        ~ '). Repair the host, and run the playbook again' if blixard_stays_down
        else blixard_failure ~ '. ' ~ blixard_stands if blixard_failure
+       else 'the host needs maintenance, but the approved plan omits it. Make a new plan' if blixard_work.unapproved
        else 'Ansible runs on this host, so the host reboots in a minute if the quorum still allows it. '
             ~ 'Run the playbook again afterwards to return the host to service' if blixard_reboots else '' }}
 

@@ -21,7 +21,7 @@
     blixard_verify_plan: >-
       {{ blixard_verify_description.stdout | from_json | blixard.core.verify_canary_plan(
            host=inventory_hostname, nodes=blixard_verify_nodes.nodes, networks=blixard_verify_networks.networks,
-           accepted=blixard_verify_accepted) }}
+           accepted=blixard_verify_accepted, avoided=blixard_verify_avoided | default([])) }}
 
 - name: Admit the test guests to the cordoned node
   blixard.core.blixard_node:

@@ -82,6 +82,13 @@ def test_other_changes_do_not_count_against_the_host(change):
     assert not ids(health(), health(**change))
 
 
+def test_a_host_in_service_is_not_blamed_for_the_maintenance_of_another():
+    effects = problems("network_path_down", "network/red", "") + problems("node_disk_low", "node/n1")
+    assert not ids(health(), health(problems=effects), "in_service")
+    damaged = health(problems=problems("clock_skew", "node/n1"), pools=pools("not mounted"))
+    assert ids(health(), damaged, "in_service") == ["clock_skew/node/n1", "pool/nas"]
+
+
 def test_a_finding_of_doctor_counts_only_if_its_level_rises():
     assert ids(health(), health("warn")) == ["doctor-warning/qemu"]
     assert ids(health("warn"), health("fail")) == ["doctor/qemu"]

@@ -7,6 +7,7 @@ from __future__ import annotations
 import pytest
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling import (
     duration,
+    faults,
     forecast,
     table,
     batches,
@@ -46,6 +47,18 @@ def test_the_leader_comes_last_and_who_was_left_half_way_first():
     assert batches(works, seen("ABCD"), at_once=9, without_majority=True) == [["d", "a"], ["c"]]
 
 
+def test_a_host_that_failed_in_service_precedes_the_host_that_was_drained():
+    works = [work("b", left=True), work("c", left=True, cordoned=True)]
+    assert batches(works, seen("ABC")) == [["c"], ["b"]]
+
+
+def test_a_host_that_cannot_be_compared_is_faulty():
+    results = [{"regressions": []}, {"unreachable": True, "msg": "no route"}, {"regressions": [{"id": "kvm"}], "msg": "kvm: lost"}]
+    found = faults(results, "abc", ["watchdog"])
+    assert list(found) == ["b", "c"]
+    assert found["b"].endswith("no route") and found["c"].endswith("blixard_accept=watchdog,kvm")
+
+
 def test_voters_go_as_far_as_the_cluster_can_miss_them():
     works = [work(host) for host in "abcdef"]
     cluster = seen("ABCDE", agents="F", can_miss=2)
@@ -80,7 +93,7 @@ def test_a_vm_that_does_not_return_may_move_again():
 def test_what_need_not_be():
     upgrade = work("a", why=[], packages=["nginx"])
     assert forecast([upgrade], [["a"]]) == (
-        "a: 1 package to upgrade; the host is drained if a reboot becomes necessary"
+        "a: 1 package to upgrade; the host is drained if a reboot becomes necessary\n  packages: nginx"
     )
     assert forecast([work("a", due=False)], []) == "a: nothing to do"
 

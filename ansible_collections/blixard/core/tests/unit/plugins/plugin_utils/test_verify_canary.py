@@ -14,10 +14,10 @@ NETWORKS = [
 ]
 
 
-def planned(*states, accepted=()):
+def planned(*states, accepted=(), avoided=()):
     common = {"member": None, "silent_since_ms": 0, "faults": [], "networks": []}
     nodes = [dict(common, name=f"n{number}", state=state) for number, state in enumerate(states, 1)]
-    return plan({"node": "n1"}, "host1", nodes, NETWORKS, accepted)
+    return plan({"node": "n1"}, "host1", nodes, NETWORKS, accepted, avoided)
 
 
 def checks(canary):
@@ -50,3 +50,13 @@ def test_a_network_without_replies_fails_the_canary():
 
     assert not failures("full")
     assert failures("none")[0].startswith("network lan (n1): no reply from the guests on n2")
+
+
+def test_a_peer_is_suspected_only_if_another_node_can_replace_it():
+    lost = {"guest": {"seconds": 1}, "network lan": {"replies": {}}}
+    three = planned("drained", "active", "active")
+    assert verdict(lost, three)["suspects"] == ["n2"]
+    assert verdict(lost, planned("drained", "active"))["suspects"] == []
+    assert verdict({"guest": {"error": "QEMU has exited", "task": "Start"}}, three)["suspects"] == []
+    repeated = planned("drained", "active", "active", avoided=["n2"])
+    assert "network lan on node n3" in checks(repeated) and repeated["steps"][-2]["route"] == ["n1", "n3"]
