@@ -23,5 +23,5 @@ EXAMPLES: |
 
 RETURN:
   _value:
-    description: The lines of all C(results), and those of the C(failures).
+    description: The lines of all C(results), those of the C(failures), and the C(suspects), which are other nodes that may be the cause.
     type: dict
