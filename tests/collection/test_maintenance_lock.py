@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import subprocess
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -19,7 +20,7 @@ from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, er
 from blixard.client.aio import AsyncClient
 from blixard.model.replicated.members import MemberRole
 from tests.collection import test_rolling_migration_live as live
-from tests.collection.conftest import TIMEOUT_S, Play
+from tests.collection.conftest import ROOT, TIMEOUT_S, Play
 from tests.collection.fake_cluster import SmallCluster
 from tests.collection.hosts import Hosts
 from tests.collection.modules.conftest import result_of
@@ -193,6 +194,122 @@ async def test_long_custom_task_keeps_the_lock(cluster: Cluster, hosts: Hosts) -
         code, output = await finish()
     assert (code, hosts.reboots) == (0, ["node2"]), output
     assert (await waiting)["waited"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["lost connection", "timeout"])
+async def test_command_that_outlives_its_task_prevents_a_reboot(
+    cluster: Cluster, hosts: Hosts, ending: str
+) -> None:
+    tasks, busy, ssh = (hosts.root / name for name in ("firmware.yml", "busy", "ssh"))
+    ssh.write_text("#!/bin/sh\nexit 255\n")
+    ssh.chmod(0o755)
+    os.mkfifo(busy)
+    cut = {"ping": {}, "vars": {"ansible_connection": "ssh", "ansible_ssh_executable": str(ssh)}}
+    last = cut if ending == "lost connection" else {"command": "sleep 5", "timeout": 1}
+    tasks.write_text(json.dumps([{"shell": f"setsid cat {busy} >/dev/null 2>&1 &"}, last]))
+    cluster.may_boot.set()
+    hosts.need_reboot(["node2"])
+    try:
+        code, output = await asyncio.to_thread(
+            hosts.run, "--limit=node1,node2", blixard_drained_tasks=str(tasks)
+        )
+        lock = cluster.state("node1").maintenance_lock
+        assert code != 0 and lock is not None, output
+        assert (lock.nodes, lock.ttl_seconds) == (("node2",), 0)
+        assert "node2 may still be running a command of blixard_drained_tasks" in output
+        assert f"'blixard node lock release {lock.owner}'" in output
+
+        await lock_task(cluster, lock.owner, state="released")
+        code, output = await asyncio.to_thread(hosts.run, "--limit=node2", blixard_health_timeout=1)
+        assert "left commands running, from blixard_drained_tasks: cat (" in output
+        assert code != 0 and hosts.reboots == []
+    finally:
+        os.close(os.open(busy, os.O_RDWR))
+    code, output = await asyncio.to_thread(hosts.run, "--limit=node2")
+    assert (code, hosts.reboots, owner_of(cluster)) == (0, ["node2"], ""), output
+
+
+@pytest.mark.long
+async def test_run_works_under_the_lock_of_a_named_owner(cluster: Cluster, hosts: Hosts) -> None:
+    cluster.may_boot.set()
+    hosts.need_reboot(["node2"])
+    held = (await lock_task(cluster, "patching", reason="May", ttl=7200))["lock"]
+    code, output = await asyncio.to_thread(hosts.run, "--limit=node2", "--check")
+    assert "cannot start now: patching holds the maintenance lock (May)" in output
+    code, output = await asyncio.to_thread(
+        hosts.run, "--limit=node2", blixard_lock_owner="patching"
+    )
+    assert (code, hosts.reboots) == (0, ["node2"]), output
+    after = await lock_task(cluster, "patching", state="renewed")
+    assert after["lock"] | {"renewed_age_ms": 0} == held | {"renewed_age_ms": 0}
+
+
+async def test_quorum_check_counts_the_whole_batch(
+    cluster: Cluster, play: Play, tmp_path: Path
+) -> None:
+    def hosts_play(label: str, **keywords: object) -> dict[str, object]:
+        acquire = {"nodes": ["{{ inventory_hostname }}"], "endpoint": cluster.endpoints["node1"]}
+        tasks = [
+            {"blixard.core.blixard_maintenance_lock": acquire | {"ttl": "2h"}, "register": "got"},
+            {"debug": {"msg": label + " {{ got.lock.nodes | length }} {{ got.lock.ttl_seconds }}"}},
+        ]
+        return {"hosts": "all", "gather_facts": False, "tasks": tasks, **keywords}
+
+    book = tmp_path / "batches.yml"
+    plays = [hosts_play("serial", serial=1), hosts_play("batch")]
+    book.write_text(json.dumps([hosts_play("free", strategy="free", ignore_errors=True), *plays]))
+    result = await asyncio.to_thread(play, book, "-i", ",".join(NAMES), "-c", "local")
+    assert result.stdout.count("ok: serial 1 7200") == 3, result.stdout + result.stderr
+    assert result.stdout.count("ok: batch 1 7200") == 1
+    assert result.stdout.count("failed: the cluster would lose its quorum") == 2
+    assert "ok: free" not in result.stdout and "use linear, or serial: 1" in result.stdout
+
+
+@pytest.mark.long
+async def test_role_admits_no_second_voter_of_a_batch(cluster: Cluster, play: Play) -> None:
+    environment = {"PATH": f"{PROGRAMS}:/usr/bin:/bin", "BLIXARD_ENDPOINT": "{{ endpoints[me] }}"}
+    block = [
+        {"include_role": {"name": "blixard.core.maintenance_lock"}},
+        {"debug": {"msg": "{{ blixard_host_lock.lock.owner }} may reboot"}},
+    ]
+    variables = {
+        "ansible_python_interpreter": sys.executable,
+        "endpoints": cluster.endpoints,
+        "me": "{{ inventory_hostname }}",
+        "blixard_lock_quorum_timeout": 0,
+        "blixard_lock_owner": "alice",
+    }
+    arguments = ("-i", "node1,node2", "-c", "local", "-e", json.dumps(variables))
+    result = await asyncio.to_thread(
+        play, [{"block": block, "environment": environment}], *arguments
+    )
+    assert result.stdout.count("alice may reboot") == 1, result.stdout + result.stderr
+    assert "would lose its quorum without node1, node2" in result.stdout
+
+
+async def test_kept_nodes_count_for_the_quorum(cluster: Cluster) -> None:
+    await lock_task(cluster, "alice", nodes=["node2"])
+    task: dict[str, Any] = {"nodes": ["node3"], "keep_nodes": ["node2", "of-another-cluster"]}
+    assert "without node2, node3" in (await lock_task(cluster, "alice", fails=True, **task))["msg"]
+    both = await lock_task(cluster, "alice", quorum="ignore", **task)
+    assert both["lock"]["nodes"] == ["node2", "node3"]
+    unchanged = await lock_task(cluster, "bob", state="released")
+    assert unchanged["msg"].startswith("nothing was released, because alice holds")
+
+
+def test_ad_hoc_command_needs_an_owner(short_dir: Path) -> None:
+    command = [PROGRAMS / "ansible", "localhost", "-m", "blixard.core.blixard_maintenance_lock"]
+    result = subprocess.run(
+        [*command, "-a", f"nodes=node2 endpoint=unix://{short_dir}/api.sock"],
+        env={**os.environ, "LC_ALL": "C.UTF-8", "ANSIBLE_HOME": str(short_dir)},
+        cwd=ROOT,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert result.returncode != 0 and "add owner=NAME" in result.stdout, result.stderr
 
 
 @pytest.mark.long

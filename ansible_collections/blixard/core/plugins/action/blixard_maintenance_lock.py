@@ -11,16 +11,20 @@ import re
 import socket
 import time
 
+from ansible import context
 from ansible.errors import AnsibleConnectionFailure
 from ansible_collections.blixard.core.plugins.module_utils._argspec import MAINTENANCE_LOCK
 from ansible_collections.blixard.core.plugins.module_utils._documented_options import CONNECTION
-from ansible_collections.blixard.core.plugins.module_utils._maintenance_lock import LOST, ensure
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._maintenance_lock import LOCKED, LOST, ensure
 from ansible_collections.blixard.core.plugins.plugin_utils import _heartbeat
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
+from ansible_collections.blixard.core.plugins.plugin_utils._lock_batch import batch_of
 
 RUN_TTL_SECONDS = 60
 RENEWALS_PER_TTL = 6
 RECONNECT_SECONDS = 5
+UNORDERED_STRATEGIES = ("free", "host_pinned")
 
 
 class ActionModule(ApiAction):
@@ -30,15 +34,46 @@ class ActionModule(ApiAction):
     _supports_async = False
 
     def perform(self, client, params):
-        return ensure(client, params, self._task.check_mode)
+        return self._with_batch(params, lambda changes: ensure(client, dict(params, **changes), self._task.check_mode))
 
     def prepare_args(self, args):
         if "owner" in self._task.args:
             return args
+        if context.CLIARGS.get("module_name") and not self._task.check_mode:
+            message = "is needed in an ad hoc command, whose own lock would end with the command: add owner=NAME"
+            raise ApiError("invalid_argument", message, field="owner")
         defaults = {"ttl": RUN_TTL_SECONDS} if args.get("state", "acquired") == "acquired" else {}
         return {**defaults, **args, "owner": _run_owner()}
 
     def run_on_target(self, args, params, task_vars):
+        return self._with_batch(
+            params, lambda changes: self._run_across_reboots(dict(args, **changes), dict(params, **changes), task_vars)
+        )
+
+    def _with_batch(self, params, request):
+        """Call `request` with the changes to the options that make the quorum check count the whole batch."""
+        if not (params["nodes"] and self._other_hosts) or params["state"] == "released":
+            return request({})
+        strategy = self._task.get_play().strategy
+        if strategy.endswith(UNORDERED_STRATEGIES) and params["quorum"] != "ignore":
+            message = f"the strategy {strategy} hides which hosts are down together: use linear, or serial: 1"
+            raise ApiError("failed_precondition", message)
+        with batch_of(self._task._uuid) as batch:
+            # Otherwise each host in turn would watch the other owner for a minute.
+            if batch.refusal:
+                return batch.refusal
+            changes = {name: max(0, params[name] - batch.waited_seconds) for name in ("lock_timeout", "wait_timeout")}
+            try:
+                result = request(dict(changes, keep_nodes=params["keep_nodes"] + batch.granted_nodes(self._other_hosts)))
+            except ApiError as error:
+                result = error.result()
+            if not result.get("failed"):
+                batch.note_grant(self._host, params["nodes"])
+            elif result.get("error", {}).get("reason") == LOCKED:
+                batch.note_refusal(result)
+            return result
+
+    def _run_across_reboots(self, args, params, task_vars):
         """Keep waiting for the lock while its owner reboots the host on which the module waits."""
         deadline, waited = time.monotonic() + params["lock_timeout"], {}
         while (left := deadline - time.monotonic()) > 0:
@@ -54,6 +89,8 @@ class ActionModule(ApiAction):
         return dict(super().run_on_target(dict(args, lock_timeout=0), params, task_vars), **waited)
 
     def run(self, tmp=None, task_vars=None):
+        self._host = task_vars.get("inventory_hostname")
+        self._other_hosts = [host for host in task_vars.get("ansible_play_batch", ()) if host != self._host]
         result = super().run(tmp, task_vars)
         lock = result.get("lock")
         if lock and "owner" not in self._task.args and self._needs_heartbeat(lock):

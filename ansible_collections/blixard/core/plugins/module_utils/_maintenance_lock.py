@@ -109,7 +109,7 @@ def _attempt(client: Client, params: dict, check_mode: bool, rival: Rival) -> di
         if state != "released" and checks_quorum:
             if "no_quorum" in params["skip_if"] and not any(voter["leads"] for voter in voters):
                 raise ApiError("unavailable", "the cluster has no leader")
-            _check_quorum(voters, nodes or [])
+            _check_quorum(voters, sorted({*nodes, *params["keep_nodes"]}) if nodes else [])
         return _without_lock("not all nodes run Blixard 0.18.0 or later")
     if state == "renewed" and not check_mode:
         before = client.call(RENEW, {"owner": owner})["lock"]
@@ -119,10 +119,15 @@ def _attempt(client: Client, params: dict, check_mode: bool, rival: Rival) -> di
     if state == "released":
         if own:
             client.call(RELEASE, {"owner": owner, "dry_run": check_mode})
-        return _result(before, None if own else before, check_mode)
+        result = _result(before, None if own else before, check_mode)
+        if before and not own:
+            result["msg"] = f"nothing was released, because {result['description']}. To release that lock, set owner"
+        return result
     if state == "renewed" and nodes is None:
         return _result(before, before, check_mode)
     rival.note_lock(None if own else before, time.monotonic())
+    if nodes is not None:
+        nodes = sorted(set(nodes) | set(params["keep_nodes"]).intersection(own.get("nodes", ())))
     request = {
         "owner": owner,
         "nodes": own.get("nodes", []) if nodes is None else nodes,
@@ -161,6 +166,10 @@ def _result(before: dict | None, after: dict | None, check_mode: bool) -> dict:
         return lock and {key: lock[key] for key in ("owner", "reason", "nodes", "ttl_seconds")}
 
     result = change_result("maintenance lock", settings(before), settings(after), check_mode)
+    if after:
+        nodes = f" for {', '.join(after['nodes'])}" if after["nodes"] else ""
+        reason = f" ({after['reason']})" if after["reason"] else ""
+        result["description"] = f"{after['owner']} holds the maintenance lock{nodes}{reason}"
     return dict(result, lock=after, acquired=False)
 
 

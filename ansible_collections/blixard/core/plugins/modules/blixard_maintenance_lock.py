@@ -27,18 +27,29 @@ options:
     choices: [acquired, renewed, released]
     default: acquired
   owner:
-    description: The owner of a lock that outlasts the run. Such a lock is not renewed in the background.
+    description:
+      - The owner of a lock that outlasts the run. Such a lock is not renewed in the background.
+      - An ad hoc command needs an owner, because its run ends at once.
     type: str
   nodes:
     description: The nodes that will be down at the same time. By default, the lock keeps its nodes.
     type: list
     elements: str
+  keep_nodes:
+    description:
+      - The nodes that stay in the lock in addition to O(nodes), if the lock has them.
+      - The nodes that other hosts of the play's batch have got in the same task always stay. The quorum check
+        therefore counts the whole batch, and the task fails for the hosts that the quorum cannot spare.
+    type: list
+    elements: str
+    default: []
+    version_added: "0.19.0"
   reason:
     description: The reason to show to others. By default, the lock keeps its reason.
     type: str
   ttl:
     description:
-      - Seconds after its last renewal at which the lock expires. V(0) means never.
+      - The time after its last renewal at which the lock expires, in seconds or such as V(2h). V(0) means never.
       - A new lock gets V(60), or V(0) if O(owner) is set.
     type: int
   quorum:
@@ -101,6 +112,12 @@ lock:
   type: dict
   returned: success
   sample: {owner: alice, reason: new memory, nodes: [node2], ttl_seconds: 0, acquired_at_ms: 1798761600000, renewed_age_ms: 5000}
+description:
+  description: A sentence that names the owner, the nodes and the reason of RV(lock).
+  type: str
+  returned: when the lock is held
+  version_added: "0.19.0"
+  sample: alice holds the maintenance lock for node2 (new memory)
 acquired:
   description: Whether the owner got the lock in this task, and did not hold it before.
   type: bool

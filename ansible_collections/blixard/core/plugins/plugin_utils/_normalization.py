@@ -54,7 +54,7 @@ def _value(name: str, option: Mapping, value: Any, field: str, warnings: list[st
     if not isinstance(value, str) or name in _VERBATIM:
         return value
     warnings += quote_warnings(field, value)
-    if name in DURATIONS and not _is_number(value):
+    if (name in DURATIONS or (name, option.get("type")) == ("ttl", "int")) and not _is_number(value):
         return (seconds if option["type"] == "int" else exact_seconds)(field, value)
     return _text(name, option, value)
 

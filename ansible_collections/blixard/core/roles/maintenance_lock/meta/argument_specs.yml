@@ -21,6 +21,13 @@ argument_specs:
           - A live run renews its lock in the background.
         type: int
         default: 60
+      blixard_lock_owner:
+        description:
+          - The owner under whose maintenance lock the role works, such as a person or a workflow. By default, the run.
+          - A lock that this owner already holds stays held afterwards, and keeps its reason and its time to live.
+        type: str
+        default: ""
+        version_added: 0.19.0
       blixard_lock_reason:
         description: The reason to show to others.
         type: str
@@ -31,6 +38,6 @@ argument_specs:
         choices: [keep, keep_if_possible, ignore]
         default: keep_if_possible
       blixard_lock_node_goes_down:
-        description: Whether the step can take the host's node down. If so, run the role on one host at a time.
+        description: Whether the step can take the host's node down. If so, the quorum check counts the batch.
         type: bool
         default: true

@@ -1,8 +1,9 @@
 ---
-# A lock that the run held before, as in the custom tasks of a rolling reboot, stays.
+# A lock that its owner held before, as in the custom tasks of a rolling reboot, stays.
 - name: Release the maintenance lock
   blixard.core.blixard_maintenance_lock:
     state: released
+    owner: "{{ blixard_lock_owner or omit }}"
     skip_if: [no_daemon, no_quorum]
   environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   changed_when: false

@@ -4,6 +4,7 @@ blixard_at_once: 1
 blixard_without_majority: false
 blixard_lock_timeout: 0
 blixard_lock_ttl: 60
+blixard_lock_owner: ""
 blixard_wait_for_ceph: true
 blixard_ceph_timeout: 3600
 blixard_ceph_admin_host: ""

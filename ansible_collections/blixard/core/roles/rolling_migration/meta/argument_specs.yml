@@ -40,6 +40,13 @@ argument_specs:
         type: int
         default: 60
         version_added: 0.18.0
+      blixard_lock_owner:
+        description:
+          - The owner under whose maintenance lock the role works, such as a person or a workflow. By default, the run.
+          - A lock that this owner already holds stays held afterwards, and keeps its reason and its time to live.
+        type: str
+        default: ""
+        version_added: 0.19.0
       blixard_wait_for_ceph:
         description: Whether a host with Ceph daemons waits until Ceph allows them to stop.
         type: bool

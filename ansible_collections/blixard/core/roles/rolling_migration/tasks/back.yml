@@ -2,6 +2,7 @@
 - name: Check that no other run has taken over the host
   blixard.core.blixard_maintenance_lock:
     state: renewed
+    owner: "{{ blixard_lock_owner or omit }}"
     wait_timeout: "{{ blixard_health_timeout }}"
   environment: "{{ blixard_host_environment }}"
   when: blixard_holds_lock

@@ -21,8 +21,9 @@
   blixard.core.blixard_maintenance_lock:
     state: "{{ 'renewed' if blixard_holds_lock else 'acquired' }}"
     nodes: "{{ blixard_nodes_of_turn }}"
-    reason: "{{ blixard_mark }}"
-    ttl: "{{ blixard_lock_ttl }}"
+    owner: "{{ blixard_lock_owner or omit }}"
+    reason: "{{ omit if blixard_lock_owner else blixard_mark }}"
+    ttl: "{{ omit if blixard_lock_owner else blixard_lock_ttl }}"
     quorum: "{{ 'ignore' if blixard_without_majority | bool else 'keep' }}"
     skip_if: "{{ ['no_daemon'] if blixard_serviced else [] }}"
     wait_timeout: "{{ blixard_health_timeout }}"

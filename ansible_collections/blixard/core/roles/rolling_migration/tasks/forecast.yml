@@ -10,6 +10,7 @@
   block:
     - name: Check whether the maintenance lock is free
       blixard.core.blixard_maintenance_lock:
+        owner: "{{ blixard_lock_owner or omit }}"
         quorum: ignore
       environment: "{{ blixard_host_environment }}"
       register: blixard_lock_preview

@@ -29,10 +29,10 @@
 
 # These tasks precede the comparison, because they may complete the boot, for example by mounting a pool.
 - name: Run the custom tasks before the host accepts VMs
-  ansible.builtin.include_tasks:
-    file: "{{ blixard_after_tasks | realpath }}"
-    apply:
-      timeout: "{{ blixard_task_timeout }}"
+  ansible.builtin.include_tasks: tracked.yml
+  vars:
+    blixard_tracked_name: blixard_after_tasks
+    blixard_tracked_file: "{{ blixard_after_tasks | realpath }}"
   when: blixard_after_tasks | length > 0 and (blixard_left or blixard_serviced) and not blixard_taken_out
 
 - name: Check the reason for the reboot again

@@ -1,8 +1,10 @@
 ---
+# A named owner's lock keeps its reason and its time to live.
 - name: Acquire the maintenance lock
   blixard.core.blixard_maintenance_lock:
-    reason: "{{ blixard_mark }}"
-    ttl: "{{ blixard_lock_ttl }}"
+    owner: "{{ blixard_lock_owner or omit }}"
+    reason: "{{ omit if blixard_lock_owner else blixard_mark }}"
+    ttl: "{{ omit if blixard_lock_owner else blixard_lock_ttl }}"
     lock_timeout: "{{ blixard_lock_timeout }}"
     wait_timeout: "{{ blixard_health_timeout }}"
   environment: "{{ blixard_host_environment }}"

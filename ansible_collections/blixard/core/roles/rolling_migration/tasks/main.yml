@@ -7,6 +7,9 @@
   ansible.builtin.include_tasks: lock.yml
   when: blixard_answering | length > 0 and not ansible_check_mode
 
+- name: Look for commands that are still running
+  ansible.builtin.import_tasks: unfinished.yml
+
 - name: Inspect the hosts
   ansible.builtin.include_tasks: look.yml
 

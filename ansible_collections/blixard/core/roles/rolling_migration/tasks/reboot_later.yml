@@ -5,7 +5,7 @@
     quorum: ignore
   environment: "{{ blixard_host_environment }}"
   changed_when: false
-  when: blixard_step_lock.lock is truthy
+  when: blixard_step_lock.lock is truthy and not blixard_lock_owner
 
 # An immediate reboot would end the run before it prints its report. The host therefore repeats the
 # checks of before_disruption.yml itself.
@@ -26,7 +26,8 @@
         {% if blixard_step_lock.lock %}
         check blixard node lock renew {{ blixard_step_lock.lock.owner | quote }}
         check blixard node lock acquire {{ blixard_step_lock.lock.owner | quote }} \
-          --node {{ blixard_member | quote }} --reason {{ blixard_mark | quote }} --ttl {{ blixard_lock_ttl | int }}s \
+          --node {{ blixard_member | quote }} --reason {{ blixard_step_lock.lock.reason | quote }} \
+          {{ '--ttl %ds' % blixard_step_lock.lock.ttl_seconds if blixard_step_lock.lock.ttl_seconds else '' }} \
           {{ '--allow-quorum-loss' if blixard_without_majority | bool else '' }}
         {% endif %}
         {{ blixard_reboot_command or 'systemctl reboot' }}

@@ -8,6 +8,12 @@
     msg: "{{ (blixard_outcomes | blixard.core.rolling_table).splitlines() }}"
   run_once: true
 
+- name: Warn of commands that may still be running
+  ansible.builtin.debug:
+    msg: "{{ blixard_busy_notes }}"
+  run_once: true
+  when: blixard_busy_hosts | length > 0
+
 - name: Save the report as an artifact
   ansible.builtin.set_stats:
     data:

@@ -7,10 +7,10 @@
     - not (blixard_upgrade == 'drained' and blixard_to_upgrade or blixard_changes_release)
 
 - name: Run the custom tasks before the drain
-  ansible.builtin.include_tasks:
-    file: "{{ blixard_before_tasks | realpath }}"
-    apply:
-      timeout: "{{ blixard_task_timeout }}"
+  ansible.builtin.include_tasks: tracked.yml
+  vars:
+    blixard_tracked_name: blixard_before_tasks
+    blixard_tracked_file: "{{ blixard_before_tasks | realpath }}"
   when: blixard_before_tasks | length > 0
 
 - name: Ask the cluster before the drain
@@ -57,10 +57,10 @@
   when: blixard_drained_tasks | length > 0
 
 - name: Run the custom tasks while the host is drained
-  ansible.builtin.include_tasks:
-    file: "{{ blixard_drained_tasks | realpath }}"
-    apply:
-      timeout: "{{ blixard_task_timeout }}"
+  ansible.builtin.include_tasks: tracked.yml
+  vars:
+    blixard_tracked_name: blixard_drained_tasks
+    blixard_tracked_file: "{{ blixard_drained_tasks | realpath }}"
   when: blixard_drained_tasks | length > 0
 
 - name: Reboot the host if necessary

@@ -132,6 +132,10 @@ blixard_checks:
     message: "the daemon does not respond: {{ blixard_own.msg | default('') }}"
   - failed: "{{ blixard_own.nodes is defined and blixard_record | length == 0 }}"
     message: "the cluster has no node {{ blixard_member }}: set blixard_settings.node.name to its node name"
+  - failed: "{{ blixard_still_running.stdout | default('') | length > 0 }}"
+    message: >-
+      an earlier run has left commands running, from {{ blixard_still_running.stdout | default('') }}. Wait until they
+      have ended. If a reboot may interrupt them, delete {{ blixard_tasks_record }} on the host
   - failed: "{{ blixard_guests.rc | default(0) != 0 }}"
     message: "the hypervisor does not respond: {{ blixard_guests.stderr | default('') }}"
   - failed: "{{ blixard_foreign | length > 0 }}"
@@ -215,6 +219,33 @@ blixard_nodes_of_turn: "{{ blixard_works | selectattr('host', 'in', blixard_turn
 # A cluster with nodes of an older version has no lock.
 blixard_holds_lock: "{{ blixard_run_lock.lock | default(none) is truthy }}"
 blixard_lost_lock: "{{ blixard_step_lock.error.reason | default('') is match('maintenance_lock') }}"
+blixard_borrows_lock: "{{ blixard_holds_lock and not blixard_run_lock.acquired }}"
+
+# Commands that outlive their task: see tasks/tracked.yml. A host is busy if it was lost during such
+# tasks, or if they have failed and left a process running.
+blixard_tasks_record: "{{ blixard_baseline_directory }}/blixard-tasks-{{ blixard_member }}"
+blixard_unfinished_command:
+  - sh
+  - -c
+  - "{{ lookup('ansible.builtin.file', 'unfinished_tasks.sh') }}"
+  - unfinished_tasks.sh
+  - "{{ blixard_tasks_record }}"
+blixard_busy_tasks: >-
+  {{ dict(blixard_lost | zip(blixard_lost | map('extract', hostvars)
+                             | map(attribute='blixard_tracking.stdout', default='') | map('regex_replace', ' [^ ]+$', ''))
+          | selectattr(1) | list
+          + ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars)
+                                     | map(attribute='blixard_left_running.stdout', default=''))
+          | selectattr(1) | list) }}
+blixard_busy_hosts: "{{ blixard_busy_tasks | list }}"
+blixard_kept_by: >-
+  {{ ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_kept_lock.lock.owner', default='')
+     | select | first | default('') }}
+blixard_busy_notes: >-
+  {{ blixard_busy_tasks.items() | map('join', ' may still be running a command of ')
+     | map('regex_replace', '$', '. Do not reboot the host until the command has ended.') | list
+     + (["The maintenance lock stays held. Afterwards, run 'blixard node lock release %s', and then the playbook."
+         % blixard_kept_by] if blixard_kept_by else []) }}
 
 # The hosts in the current batch that run an etcd member set up by the role blixard.core.etcd.
 blixard_etcd_of_turn: >-
