@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 import yaml
+import yaml
 
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_plan import plan
 from tests.collection.plugins.host_surveys import (
@@ -146,6 +147,41 @@ def test_nic_keeps_its_name_offloads_and_mac_address() -> None:
         assert "MACAddress=52:54:00:00:00:01" in files[name]
     host["links"][1]["permaddr"] = "02:00:00:00:00:aa"
     assert "no unique permanent MAC address" in plan(host, [BRIDGE])["refusal"]
+
+
+@pytest.mark.parametrize("mode", ["802.3ad", "balance-alb"])
+@pytest.mark.parametrize("port", ["primary", "bond0"])
+def test_refusal_of_a_bonded_host_prints_the_missing_entry(port: str, mode: str) -> None:
+    bond = link("bond0", addr_info=[ADDRESS], address=link("eno1")["address"])
+    bond["linkinfo"] = {"info_kind": "bond", "info_data": {"mode": mode}}
+    host = survey(
+        STATIC.replace("eno1", "bond0") + f"bond-slaves eno1 eno2\nbond-mode {mode}\n",
+        links=[link("eno1", master="bond0"), link("eno2", master="bond0"), bond],
+        routes=[{"dst": "default", "gateway": "192.0.2.1", "dev": "bond0"}],
+    )
+    bridge = {**BRIDGE, "ports": [port]}
+    entry = yaml.safe_load(plan(host, [bridge])["refusal"].split("`")[1])
+    assert entry == {"name": "bond0", "type": "bond", "ports": ["eno1", "eno2"], "mode": mode}
+    expected = change(host, entry, bridge)["expected"]
+    assert expected["bond0"]["link"]["master"] == "br0"
+    assert expected["br0"]["addresses"] == ["192.0.2.11/24"]
+
+
+@pytest.mark.parametrize("stp", ["on", "off"])
+def test_bridge_keeps_its_timers_only_with_stp(stp: str) -> None:
+    timers = f"bridge_ports eno1\nbridge_stp {stp}\nbridge_hello 3\nbridge_maxage 12\n"
+    host = survey(
+        STATIC.replace("eno1", "br0") + timers,
+        links=[link("eno1", master="br0"), link("br0", "bridge", addr_info=[ADDRESS])],
+        routes=[{"dst": "default", "gateway": "192.0.2.1", "dev": "br0"}],
+    )
+    netdev = change(host, BRIDGE)["files"][f"{PREFIX}br0.netdev"]
+    assert ("HelloTimeSec=3\nMaxAgeSec=12" in netdev) == (stp == "on")
+
+
+@pytest.mark.parametrize("line", ["post-up /sbin/ethtool -s $IFACE wol g", "ethernet-wol g"])
+def test_nic_keeps_wake_on_lan(line: str) -> None:
+    assert "WakeOnLan=magic" in converted(survey(STATIC + line), BRIDGE)["eno1.link"]
 
 
 def test_bond_keeps_its_primary_and_delays_unless_the_inventory_differs() -> None:

@@ -41,6 +41,7 @@ _OFFLOADS = {
 }
 _RINGS = {"rx": ("RxBufferSize",), "tx": ("TxBufferSize",)}
 _ETHTOOL_MODES = {"-K": _OFFLOADS, "--offload": _OFFLOADS, "--features": _OFFLOADS, "-G": _RINGS, "--set-ring": _RINGS}
+_WAKE_EVENTS = {"p": "phy", "u": "unicast", "m": "multicast", "b": "broadcast", "a": "arp", "g": "magic", "d": "off"}
 
 
 def split(line: str, device: str) -> list[str]:
@@ -91,6 +92,8 @@ def route(command: str, device: str) -> tuple[Route, bool]:
 
 def ethtool(command: str) -> list[tuple[str, Setting]]:
     """Return the settings that replace an ethtool command, each with its device."""
+    if wake := re.fullmatch(r"ethtool (?:-s|--change) (\S+) wol (d|[pumbag]+)", command):
+        return [(wake[1], Setting("Link", "WakeOnLan", " ".join(_WAKE_EVENTS[flag] for flag in wake[2]), "link"))]
     match = re.fullmatch(r"ethtool (\S+) (\S+)((?: \S+ (?:on|off|\d+))+)", command)
     if not match or match[1] not in _ETHTOOL_MODES:
         raise unsupported(command)

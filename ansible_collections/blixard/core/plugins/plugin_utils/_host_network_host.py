@@ -113,6 +113,20 @@ class Host:
                 return nics[0]
         raise Refusal("no single NIC carries the SSH connection or the default route: replace primary with a name")
 
+    def primary_bond(self) -> str:
+        """Return the bond that carries the SSH connection, or else the default route, or ""."""
+        for name in (self.ssh_device(), *(route["dev"] for route in self.default_routes())):
+            if nics := self._nics_below(name):
+                masters = {self.links[nic].get("master", "") for nic in nics}
+                master = masters.pop()
+                return master if not masters and self.type(master) == "bond" else ""
+        return ""
+
+    def bond_entry(self, name: str) -> str:
+        """Return the inventory's entry for an existing bond."""
+        mode = self.settings(name).get("mode", "balance-rr")
+        return f"`{{name: {name}, type: bond, ports: [{', '.join(self.ports(name))}], mode: {mode}}}`"
+
     def _nics_below(self, name: str) -> list[str]:
         if self.type(name) == "nic":
             return [name]

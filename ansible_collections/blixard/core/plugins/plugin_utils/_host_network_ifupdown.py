@@ -35,6 +35,7 @@ _BOND_SETTINGS = {
     "bond-downdelay": ("DownDelaySec", "ms"),
     "bond-min-links": ("MinLinks", ""),
 }
+_STP_TIMERS = {"bridge-hello": "HelloTimeSec", "bridge-maxage": "MaxAgeSec"}
 _RESELECT_POLICIES = {"0": "always", "1": "better", "2": "failure"}
 
 
@@ -153,6 +154,12 @@ def _convert_option(result: Conversion, stanza: Stanza, key: str, value: str) ->
     elif key in _BOND_SETTINGS:
         name, unit = _BOND_SETTINGS[key]
         result.device_settings.append((bond, Setting("Bond", name, f"{int(value)}{unit}", "netdev")))
+    elif key in _STP_TIMERS:
+        # Without STP, the timers have no effect, and often have values that the kernel rejects.
+        if options.get("bridge-stp") in ("on", "yes") and float(value):
+            result.device_settings.append((stanza.device, Setting("Bridge", _STP_TIMERS[key], value, "netdev")))
+    elif key == "ethernet-wol":
+        result.device_settings += commands.ethtool(f"ethtool -s {stanza.device} wol {value}")
     elif key.startswith("offload-"):
         result.device_settings += commands.ethtool(f"ethtool -K {stanza.device} {key.removeprefix('offload-')} {value}")
     elif key in _UP + _DOWN:

@@ -20,6 +20,8 @@ from ansible_collections.blixard.core.plugins.plugin_utils._host_network_model i
     family,
 )
 
+_MODES_WITH_PRIMARY = ("active-backup", "balance-tlb", "balance-alb")
+
 
 class Layout:
     """The desired network of a host. In `devices`, each device follows those on which it is built."""
@@ -27,7 +29,11 @@ class Layout:
     def __init__(self, host: Host, entries: list[Device]) -> None:
         self._host = host
         self._named_ports = {port for entry in entries for port in entry.ports}
-        self.devices = _sorted_with_nics([self._resolve_primary(entry) for entry in entries])
+        self._bonds = {entry.name: entry for entry in entries if entry.type == "bond"}
+        self._primary_bond = self._find_primary_bond()
+        resolved = [self._resolve_primary(entry) for entry in entries]
+        self._check_bonds_are_listed(resolved)
+        self.devices = _sorted_with_nics(resolved)
         self.removed = sorted(host.managed - set(self.devices))
         self.masters: dict[str, str] = {}
         for device in self.devices.values():
@@ -70,10 +76,30 @@ class Layout:
         in_use = {link.get("address") for other, link in host.links.items() if host.addresses(other)}
         return max(origins, key=lambda origin: (origin == host.ssh_device(), host.mac(origin) in in_use))
 
+    def _find_primary_bond(self) -> str:
+        """Return the existing bond for which "primary" stands below a bridge or VLAN, or "" if it stands for a NIC."""
+        host, bond = self._host, self._host.primary_bond()
+        if not bond or any(PRIMARY in entry.ports for entry in self._bonds.values()):
+            return ""
+        if bond in self._bonds:
+            return bond if set(host.ports(bond)) <= set(self._bonds[bond].ports) else ""
+        # Removing the entry of the role's own bond dissolves the bond.
+        return "" if bond in host.managed else bond
+
+    def _check_bonds_are_listed(self, entries: list[Device]) -> None:
+        host = self._host
+        used = {name for entry in entries for name in entry.lower} - {entry.name for entry in entries}
+        if bonds := sorted(name for name in used if host.type(name) == "bond"):
+            raise Refusal(
+                f"the role must take over the bond {', '.join(bonds)} too: add {', '.join(map(host.bond_entry, bonds))} "
+                "to blixard_host_network"
+            )
+
     def _resolve_primary(self, device: Device) -> Device:
         if PRIMARY not in (device.name, device.primary, *device.lower):
             return device
-        nic = self._host.primary_nic(self._named_ports)
+        is_above_bond = self._primary_bond and device.type in ("bridge", "vlan")
+        nic = self._primary_bond if is_above_bond else self._host.primary_nic(self._named_ports)
         ports = tuple(nic if port == PRIMARY else port for port in device.ports)
         names = {key: nic for key in ("name", "parent", "primary") if getattr(device, key) == PRIMARY}
         return replace(device, ports=ports, **names)
@@ -129,12 +155,13 @@ class Layout:
         return device
 
     def _bond_primary(self, bond: Device) -> str:
-        host, eligible = self._host, bond.ports if bond.mode == "active-backup" else ()
+        host, eligible = self._host, bond.ports if bond.mode in _MODES_WITH_PRIMARY else ()
         if bond.primary is None:
             configured = [host.conversion(name).primary for name in (bond.name, *bond.ports)]
             return next((port for port in (*configured, host.settings(bond.name).get("primary")) if port in eligible), "")
         if bond.primary and bond.primary not in eligible:
-            host.obstacles.append(f"{bond.name}: the option primary needs the mode active-backup, and one of the bond's ports")
+            modes = ", ".join(_MODES_WITH_PRIMARY[:-1]) + f" or {_MODES_WITH_PRIMARY[-1]}"
+            host.obstacles.append(f"{bond.name}: the option primary needs the mode {modes}, and one of the bond's ports")
         return bond.primary
 
     def _mtu(self, name: str) -> int:

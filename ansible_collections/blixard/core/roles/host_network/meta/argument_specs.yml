@@ -40,7 +40,7 @@ argument_specs:
           mode:
             description: The mode of a bond. Required for a bond.
             type: str
-            choices: [active-backup, 802.3ad, balance-xor]
+            choices: [active-backup, 802.3ad, balance-xor, balance-rr, balance-tlb, balance-alb, broadcast]
           hash_policy:
             description: How a bond distributes traffic over its ports.
             type: str
