@@ -102,7 +102,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "IMAGE": {**_TENANT, **_warn("the content is not verified against this checksum", "sha256", "checksum")},
     "IMAGE_EXPORT": _OVERWRITES,
     "IMAGE_INFO": _filters("name", "version"),
-    "MAINTENANCE_LOCK": _refuse("the quorum is not checked for any further node", "nodes"),
+    "MAINTENANCE_LOCK": _refuse("the quorum is not checked for any further node", "nodes", "keep_nodes"),
     "NETWORK": {
         **_refuse("a new network is open to all tenants", "tenant"),
         **_refuse("a new network on a bridge reaches the untagged network of the hosts", "vlan"),
