@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 import yaml
-import yaml
 
 from ansible_collections.blixard.core.plugins.plugin_utils._host_network_plan import plan
 from tests.collection.plugins.host_surveys import (
