@@ -266,6 +266,7 @@ MODULES = {
         'state': {'type': 'str', 'default': 'acquired', 'choices': ['acquired', 'renewed', 'released']},
         'owner': {'type': 'str'},
         'nodes': {'type': 'list', 'elements': 'str'},
+        'keep_nodes': {'type': 'list', 'elements': 'str', 'default': []},
         'reason': {'type': 'str'},
         'ttl': {'type': 'int'},
         'quorum': {'type': 'str', 'default': 'keep', 'choices': ['keep', 'keep_if_possible', 'ignore']},
