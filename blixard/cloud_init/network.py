@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from ipaddress import ip_interface
+from ipaddress import IPv4Address, ip_interface
 
 import yaml
 
@@ -28,6 +28,10 @@ from blixard.model.vm import NicSpec
 
 APPLY_AT_EVERY_BOOT = "#cloud-config\nupdates: {network: {when: [boot-new-instance, boot]}}\n"
 """Vendor-data that lets a network-config change. A new instance ID would renew the host keys."""
+RENEW_MACHINE_ID = (
+    "in the copy's guest, empty /etc/machine-id, delete /var/lib/dbus/machine-id and reboot"
+)
+"""Gives a guest with systemd-networkd another DHCP client identifier."""
 
 _IFUPDOWN_STANZA = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
 _EXPECTED_FORMAT = (
@@ -127,11 +131,14 @@ def static_addresses(text: str) -> frozenset[str]:
 
 
 def _address_nodes_v1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
+    return (value(subnet, "address") for subnet in _subnets_v1(config))
+
+
+def _subnets_v1(config: yaml.Node | None) -> Iterator[yaml.Node]:
     lists = distinct(
         value(device, "subnets") for device in distinct(items(value(config, "config")))
     )
-    for subnet in distinct(subnet for subnets in lists for subnet in items(subnets)):
-        yield value(subnet, "address")
+    return distinct(subnet for subnets in lists for subnet in items(subnets))
 
 
 def _address_nodes_v2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
@@ -162,6 +169,62 @@ def with_macs(text: str, macs: Mapping[str, str]) -> str:
     return pattern.sub(lambda match: macs[match[0].lower()], text)
 
 
+def with_mac_identifier(text: str) -> str:
+    """Make each DHCP interface of a version 2 network-config identify itself by its MAC address.
+
+    An interface that names an identifier keeps it. Any other text is returned unchanged.
+    """
+    root, config = _parse_config(text, "2")
+    sections = distinct(section for _, section in entries(config))
+    devices = [
+        device
+        for device in distinct(device for section in sections for _, device in entries(section))
+        if _is_true(_merged_value(device, "dhcp4")) and not _merged_value(device, "dhcp-identifier")
+    ]
+    for device in devices:
+        device.value.append((_string_node("dhcp-identifier"), _string_node("mac")))
+    try:
+        return str(yaml.serialize(root)) if devices else text
+    except RecursionError:
+        return text
+
+
+def uses_dhcp_in_version_1(text: str) -> bool:
+    """Return whether a network-config has version 1 and enables DHCP for IPv4."""
+    _, config = _parse_config(text, "1")
+    return any(
+        _is_scalar(value(subnet, "type"), kind)
+        for subnet in _subnets_v1(config)
+        for kind in ("dhcp", "dhcp4")
+    )
+
+
+def _parse_config(text: str, version: str) -> tuple[yaml.Node | None, yaml.Node | None]:
+    """Return the root node and the node with the settings, or two None for another format."""
+    if not text or text.lstrip().startswith("## template:"):
+        return None, None
+    try:
+        root = parse_root(text)
+    except InvalidYaml:
+        return None, None
+    config = value(root, "network") or root
+    return (root, config) if _is_scalar(value(config, "version"), version) else (None, None)
+
+
+def _merged_value(node: yaml.Node, name: str) -> yaml.Node | None:
+    """Return a mapping's value for a key, which can also come from a merge key (``<<``)."""
+    merged = value(node, "<<")
+    return next(filter(None, (value(part, name) for part in (node, merged, *items(merged)))), None)
+
+
+def _is_true(node: yaml.Node | None) -> bool:
+    return isinstance(node, yaml.ScalarNode) and node.value.lower() in {"true", "yes", "on", "y"}
+
+
+def _string_node(text: str) -> yaml.Node:
+    return yaml.ScalarNode("tag:yaml.org,2002:str", text)
+
+
 def generate_config(nics: Sequence[NicSpec], dns_servers: Sequence[str] = ()) -> str:
     """Return a network-config that gives every NIC its static addresses, or else enables DHCP.
 
@@ -170,10 +233,10 @@ def generate_config(nics: Sequence[NicSpec], dns_servers: Sequence[str] = ()) ->
     """
     primary = next((index for index, nic in enumerate(nics) if nic.gateways), 0)
     devices = {}
-    for index, nic in enumerate(nics):
+    for index, (nic, metrics) in enumerate(zip(nics, _gateway_metrics(nics), strict=True)):
         device: dict[str, object] = {"match": {"macaddress": nic.mac}}
         if nic.static_addresses:
-            device |= _static_settings(nic, index)
+            device |= _static_settings(nic, metrics)
         else:
             device |= _dhcp_settings(index, uses_dns=not dns_servers)
         if dns_servers and index == primary:
@@ -183,13 +246,42 @@ def generate_config(nics: Sequence[NicSpec], dns_servers: Sequence[str] = ()) ->
     return text
 
 
-def _static_settings(nic: NicSpec, index: int) -> dict[str, object]:
-    # Only netplan understands "to: default", and "gateway4" is deprecated.
-    routes = [
-        {"to": "::/0" if ":" in via else "0.0.0.0/0", "via": via, "metric": _GATEWAY_METRIC + index}
-        for via in nic.gateways or ()
-    ]
-    return {"addresses": list(nic.static_addresses or ()), **({"routes": routes} if routes else {})}
+def _gateway_metrics(nics: Sequence[NicSpec]) -> Iterator[dict[str, int | None]]:
+    """Yield, for each NIC, the gateways that get a default route, and the metric of each route.
+
+    cloud-init's renderer for NetworkManager crashes on a metric for an interface's second IP
+    version. A route without a metric cannot be ranked, so it must be the only IPv6 default route.
+    """
+    ipv6_routed = [nic for nic in nics if any(map(_is_ipv6, nic.gateways or ()))]
+    dual_stack = [nic for nic in ipv6_routed if not all(map(_is_ipv6, nic.static_ips))]
+    for index, nic in enumerate(nics):
+        yield {
+            via: None if _is_ipv6(via) and nic in dual_stack else _GATEWAY_METRIC + index
+            for via in nic.gateways or ()
+            if not (_is_ipv6(via) and dual_stack and nic is not ipv6_routed[0])
+        }
+
+
+def _is_ipv6(address: str) -> bool:
+    return ":" in address
+
+
+def _static_settings(nic: NicSpec, metrics: Mapping[str, int | None]) -> dict[str, object]:
+    routes: list[dict[str, object]] = []
+    for via, metric in metrics.items():
+        # Only netplan understands "to: default", and "gateway4" is deprecated.
+        unspecified = "::" if _is_ipv6(via) else str(IPv4Address(0))
+        route: dict[str, object] = {"to": f"{unspecified}/0", "via": via}
+        if metric is not None:
+            route["metric"] = metric
+        if via in nic.on_link_gateways:
+            # Only netplan understands "on-link". The other renderers get a route to the gateway.
+            route["on-link"] = True
+            routes.append({"to": str(ip_interface(via)), "via": unspecified, "scope": "link"})
+        routes.append(route)
+    # cloud-init attaches all routes to the first address, and only IPv4 there suits all renderers.
+    addresses = sorted(nic.static_addresses or (), key=_is_ipv6)
+    return {"addresses": addresses, **({"routes": routes} if routes else {})}
 
 
 def _dhcp_settings(index: int, *, uses_dns: bool) -> dict[str, object]:

@@ -27,6 +27,10 @@ _LOGGED = re.compile(rb"\.py\[(?:WARNING|ERROR|CRITICAL)\]: (.*)")
 _FAILURE = re.compile(
     rb"Running module |failed stage |Consuming user data failed|No instance datasource found"
 )
+# After these failures, package_reboot_if_required reboots before the module reports its failure.
+_PACKAGE_FAILURE = re.compile(
+    rb"Fail(?:ed|ure when attempting) to install packages|Package (?:update|upgrade) failed"
+)
 _MODULE_PATH = re.compile(r" \(<module [^<>]*>\)")
 
 
@@ -49,10 +53,18 @@ def parse_result_file(content: bytes) -> Result | None:
 
 
 class ConsoleScanner:
-    """Follows console output. `result` is None until the latest boot's run has finished."""
+    """Follows console output. `result` is None until the latest boot's run has finished.
 
-    def __init__(self) -> None:
-        self.result: Result | None = None
+    `errors_before_reboot` are the failures of a run that rebooted the guest. The next run does not
+    repeat the failed work, and its result file does not list those failures.
+
+    :param result: a result that is known already. It holds until the output shows a new boot.
+    """
+
+    def __init__(self, result: Result | None = None) -> None:
+        self.result = result
+        self.errors_before_reboot: tuple[str, ...] = ()
+        self._package_errors: list[str] = []
         self._partial_line = b""
         self._warnings: list[str] = []
         self._errors: list[str] = []
@@ -66,12 +78,20 @@ class ConsoleScanner:
 
     def _scan(self, line: bytes) -> None:
         if _NEW_BOOT.search(line):
+            if self.result:
+                self._package_errors = []
+            self.errors_before_reboot = _printable(self._package_errors).errors
             self.result, self._warnings, self._errors = None, [], []
         elif _FINISHED.search(line):
-            self.result = _printable(self._errors)
+            errors = [*self.errors_before_reboot, *self._errors]
+            # Rotation may have removed the lines with the errors of a known result.
+            if errors or not self.result:
+                self.result = _printable(errors)
         elif (logged := _LOGGED.search(line)) and len(self._errors) < _ERRORS_MAX:
             # A failure's own line names only the module. The warnings before it give the cause.
             self._warnings = [*self._warnings[-2:], logged[1].decode(errors="replace")]
+            if _PACKAGE_FAILURE.match(logged[1]) and len(self._package_errors) < _ERRORS_MAX:
+                self._package_errors.append(self._warnings[-1])
             if _FAILURE.match(logged[1]):
                 self._errors += self._warnings
                 self._warnings = []

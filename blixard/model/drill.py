@@ -1,7 +1,7 @@
 """Types for restore drills.
 
-A restore drill restores a backup into a temporary VM whose network links are down, checks that the
-guest boots, and removes the VM.
+A restore drill restores a backup into a temporary VM whose interfaces reach nothing, checks that
+the guest boots, and removes the VM.
 """
 
 from __future__ import annotations
@@ -68,12 +68,15 @@ class DrillOrigin(Value, frozen=True):
     `name` and `labels` are those of the VM that was backed up. Policies see the temporary VM under
     that name and with those labels, because both VMs hold the same data. `volumes` maps the name of
     each temporary volume to its original name, from which the guest's disk serial is derived.
+    `macs` maps the MAC address of each interface to the original address, which the guest sees. It
+    is UNSET before GUEST_NETWORK_LEVEL.
     """
 
     operation: str
     name: str
     labels: dict[str, str] = {}
     volumes: dict[str, str] = {}
+    macs: dict[str, str] | UnsetType = UNSET
 
 
 class DrillHistory(Value, frozen=True):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import StrEnum
+from ipaddress import ip_address, ip_interface
 
 from msgspec import UNSET, UnsetType
 
@@ -134,6 +135,8 @@ NAT_NETWORK = "nat"
 """A node-local network: guests and the host reach each other, and guests have outbound access."""
 BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
 STATIC_ADDRESSES_LEVEL = 22
+GUEST_NETWORK_LEVEL = 23
+"""Feature level that adds DHCP identifiers, on-link gateways and removing a network-config."""
 
 
 class NicSpec(Value, frozen=True):
@@ -163,6 +166,16 @@ class NicSpec(Value, frozen=True):
         """The static addresses without their prefix lengths."""
         return tuple(text.partition("/")[0] for text in self.static_addresses or ())
 
+    @property
+    def on_link_gateways(self) -> tuple[str, ...]:
+        """The gateways that are in none of the interface's subnets, and are not IPv6 link-local."""
+        subnets = [ip_interface(text).network for text in self.static_addresses or ()]
+        return tuple(
+            str(ip)
+            for ip in map(ip_address, self.gateways or ())
+            if not (ip.version == 6 and ip.is_link_local) and not any(ip in net for net in subnets)
+        )
+
 
 class DiskSpec(Value, frozen=True):
     """A volume to attach, by name.
@@ -190,6 +203,13 @@ class CloudInitSeed(StrEnum):
 
     ALWAYS = "always"
     AUTO = "auto"  # only if the VM has user-data or network settings for cloud-init
+
+
+class DhcpIdentifier(StrEnum):
+    """How a guest identifies itself to a DHCP server."""
+
+    AUTO = "auto"  # the guest decides; systemd-networkd derives the identifier from the machine ID
+    MAC = "mac"
 
 
 class VmSpec(Value, frozen=True):
@@ -251,6 +271,7 @@ class VmSpec(Value, frozen=True):
     devices: tuple[str, ...] = ()
     video: Video = Video.VGA
     cloud_init_seed: CloudInitSeed = CloudInitSeed.ALWAYS
+    dhcp_identifier: DhcpIdentifier = DhcpIdentifier.AUTO
 
     def has_seed(self, *, has_user_data: bool) -> bool:
         """Return whether the guest sees a seed. A stored spec does not contain its user-data."""

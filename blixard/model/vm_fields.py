@@ -46,9 +46,11 @@ from blixard.model.replicated.levels import (
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import (
+    GUEST_NETWORK_LEVEL,
     STATIC_ADDRESSES_LEVEL,
     Autostart,
     CloudInitSeed,
+    DhcpIdentifier,
     Firmware,
     Graphics,
     VmSpec,
@@ -375,8 +377,8 @@ FIELDS: tuple[Field, ...] = (
         ),
         takes_effect=(
             "at the guest's next first boot: when a VM starts for the first time, or after "
-            "`cloud-init clean` in the guest. cloud-init detects a first boot by the instance ID, "
-            "which is the VM's UUID"
+            "`cloud-init clean` in the guest and `blixard vm restart`. cloud-init detects a first "
+            "boot by the instance ID, which is the VM's UUID"
         ),
     ),
     Field(
@@ -388,6 +390,11 @@ FIELDS: tuple[Field, ...] = (
         ),
         example="version: 2\nethernets: {}\n",
         change=Change.NEVER,
+        changes_from_level=GUEST_NETWORK_LEVEL,
+        takes_effect=(
+            "cannot be changed, but can be [replaced with static "
+            "addresses](networks.md#change-an-address)"
+        ),
         default="",
         maximum=64 * 1024,
         group=Group.FIRST_BOOT,
@@ -396,7 +403,8 @@ FIELDS: tuple[Field, ...] = (
             "A string or a mapping. By default, a VM with several interfaces uses DHCP on all of "
             "them, and a VM with one interface uses the image's configuration.\n"
             "A clone inherits the configuration of its source VM, updated with the clone's MAC "
-            "addresses."
+            "addresses. An empty string removes the configuration of a VM that gets a static "
+            "address in the same task."
         ),
     ),
     Field(
@@ -1143,6 +1151,21 @@ FIELDS: tuple[Field, ...] = (
         label="cloud-init seed",
         choice_labels={"always": "Always", "auto": "Only with cloud-init data"},
     ),
+    Field(
+        name="dhcp_identifier",
+        type=FieldType.CHOICE,
+        help=(
+            "How the guest identifies itself to a DHCP server: auto leaves that to the guest, and "
+            "mac makes cloud-init select the MAC address. A clone, and a backup or an archive "
+            "that becomes a new VM, get mac. Use mac for an image that contains a machine ID."
+        ),
+        example="mac",
+        change=Change.NEVER,
+        default=DhcpIdentifier.AUTO,
+        since_level=GUEST_NETWORK_LEVEL,
+        group=Group.FIRST_BOOT,
+        version_added="0.19.0",
+    ),
 )
 
 BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}
@@ -1172,6 +1195,8 @@ def required_levels(spec: VmSpec) -> list[tuple[str, int]]:
     for position, nic in enumerate(spec.nics):
         if nic.static_addresses:
             levels.append((f"spec.nics[{position}].static_addresses", STATIC_ADDRESSES_LEVEL))
+        if nic.gateways and nic.on_link_gateways:
+            levels.append((f"spec.nics[{position}].gateways", GUEST_NETWORK_LEVEL))
     return levels
 
 
@@ -1196,6 +1221,8 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
         return Change.REBOOT
     if field.name == "dns_servers" and not (old.static_ips or new.static_ips):
         return Change.NEVER  # cloud-init configures such a guest's network only once
+    if field.name == "network_config" and not new.network_config and new.static_ips:
+        return Change.REBOOT  # cloud-init configures such a guest's network at every boot
     if field.name == "drivers" and not old.drivers:
         return Change.REBOOT  # the guest has no second drive yet
     return field.change

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -10,6 +11,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.client.aio import AsyncClient
+from blixard.hypervisor.contract.backend import Accelerator
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.drill import DrillSchedule
@@ -19,7 +23,8 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import SetVmRetention
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import BackupScheduleSpec
-from blixard.model.vm import VmSpec, WaitCondition
+from blixard.model.vm import NicSpec, VmSpec, WaitCondition
+from blixard.reconcile.vm.domain import build_domain
 from blixard.scheduler.backup.drills import next_drill
 from blixard.services.backup import drill_host
 from blixard.services.base.node_context import NodeContext
@@ -147,6 +152,22 @@ async def test_the_temporary_vm_is_an_isolated_copy_that_cannot_be_changed(
         operator.drill_vm_backup("web1", command=["true"]),
     ):
         assert (await expect_error(call)).code is Code.PERMISSION_DENIED
+
+
+async def test_the_guest_of_a_drill_keeps_its_mac_and_static_addresses(
+    node: InProcessNode, client: AsyncClient
+) -> None:
+    await node.apply(nics=(NicSpec("lan", static_addresses=("192.0.2.21/24",)),))
+    await back_up(node)
+    mac = node.vm("web1").spec.nics[0].mac
+    vm = await start_endless_drill(node, client)
+    domain = build_domain(vm, VmFiles(Path("/var/lib/blixard/vms/a")), Path("/var/lib/image"), "")
+    assert [(nic.network, nic.isolated_mac) for nic in domain.nics] == [("user", mac)]
+    assert domain.nics[0].mac != mac and not domain.links_down
+    assert domain.seed and mac in domain.seed.network_config
+    assert "192.0.2.21/24" in domain.seed.network_config
+    xml = domain_xml(domain, Accelerator.TCG, CacheMode.NONE)
+    assert "user,id=isolated0,restrict=on" in xml and 'value="isolated0"' in xml
 
 
 @pytest.mark.parametrize("event", ["cancel", "drain", "delete", "restart"])

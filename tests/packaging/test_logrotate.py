@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.services.guest.console_log import LogReader
+from blixard.hypervisor.host.console_log import LogReader
 from tests.support.programs.daemon import ROOT
 
 LIMIT = 4 << 20

@@ -88,6 +88,7 @@ from blixard.model.verification import ReportVerification, VerificationRecord, V
 from blixard.model.vm import (
     CloudInitSeed,
     DesiredState,
+    DhcpIdentifier,
     DiskSpec,
     NicSpec,
     Power,
@@ -825,6 +826,10 @@ async def guest_identity(node: InProcessNode) -> None:
     await node.call("VmService/RevertVmSnapshot", r.RevertVmSnapshotRequest("identity", "one"))
     await node.until(lambda: node.vm("identity").settled)
     await node.apply("identity", cloud_init_seed=CloudInitSeed.AUTO)
+    settings = {"network_config": "version: 2", "dhcp_identifier": DhcpIdentifier.MAC}
+    await node.apply("on-link", image=node.vm("identity").image, **settings)
+    nic = NicSpec("lan", static_addresses=("203.0.113.7/32",), gateways=("192.0.2.1",))
+    await node.apply("on-link", nics=(nic,), update_mask=("nics", "network_config"))
 
 
 async def image_replicas(node: InProcessNode) -> None:

@@ -74,7 +74,7 @@ async def drill(
 ) -> None:
     """Check that a backup boots, in a temporary VM.
 
-    The backup is restored into a VM whose network links are down, and that VM is removed
+    The backup is restored into a VM with an isolated network, and that VM is removed
     afterwards. The exit code is 1 if the drill fails. Ctrl-C stops only the display.
 
     Examples:

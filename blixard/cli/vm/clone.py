@@ -14,6 +14,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.base.wait import Wait, start_targets
 from blixard.cli.views.records import vm_line
+from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
 from blixard.model.syntax.validate import vm_name
 
@@ -57,6 +58,8 @@ async def clone(
     pool: vm_fields.PoolOption = None,
     description: vm_fields.Description = None,
     label: vm_fields.Labels = None,
+    nic: Nics = None,
+    dns_server: vm_fields.DnsServers = None,
     hostname: vm_fields.Hostname = None,
     user_data: vm_fields.UserData = None,
     network_config: vm_fields.NetworkConfig = None,
@@ -74,6 +77,7 @@ async def clone(
     Examples:
         blixard vm clone web1 web2 --memory 4GiB --start
         blixard vm clone web1 web3 --snapshot before-upgrade --no-volumes
+        blixard vm clone web1 web4 --nic network=lan,address=192.0.2.24/24
     """
     session.vm, session.new_name = name, new
     spec, mask = vm_fields.spec_from_options(
@@ -84,6 +88,8 @@ async def clone(
         pool=pool,
         description=description,
         labels=mapping(label, "--label") if label else None,
+        nics=tuple(nic) if nic else None,
+        **vm_fields.setting_values({"dns_server": dns_server}),
         hostname=hostname,
         user_data=user_data,
         network_config=network_config,

@@ -37,10 +37,7 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DesiredState, NicSpec, Vm, WaitCondition
 
-FIRST_BOOT_NOTE = (
-    "cloud-init reads user-data only at the first boot. If the guest has already "
-    "booted, run 'cloud-init clean' in the guest and restart it"
-)
+FIRST_BOOT_NOTE = "cloud-init reads user-data only at the first boot"
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the VM.")]
 
@@ -169,6 +166,13 @@ async def update(
     no_nics: Annotated[
         bool, typer.Option("--no-nics", help="Remove all network interfaces.")
     ] = False,
+    no_network_config: Annotated[
+        bool,
+        typer.Option(
+            "--no-network-config",
+            help="Remove the VM's network-config, which a static address in --nic replaces.",
+        ),
+    ] = False,
     volume: vm_fields.Volumes = None,
     no_volumes: Annotated[
         bool, typer.Option("--no-volumes", help="Detach all volumes. The volumes are not deleted.")
@@ -253,6 +257,7 @@ async def update(
         name=name,
         labels=labels,
         nics=_requested_nics(nic, no_nics),
+        network_config="" if no_network_config else None,
         disks=disks(volume) if volume or no_volumes else None,
         user_data=user_data,
         placement=PlacementSpec() if anywhere else vm_fields.placement(*place_options),

@@ -27,12 +27,15 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
         QEMU's user-mode network, which allows only outbound connections.
     :param address: the address that DHCP reserves for the guest; '' for no reservation. An address
         outside the range that the network assigns to guests is treated as ''.
+    :param isolated_mac: if set, the NIC has a link and a private DHCP server, but reaches nothing,
+        and the guest sees this address instead of `mac`. Only for the network ``user``.
     """
 
     mac: str
     network: str = USER_NETWORK
     address: str = ""
     model: NicModel = NicModel.VIRTIO
+    isolated_mac: str = ""
 
 
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):

@@ -32,5 +32,10 @@ def boot_inode(log: Path, offset: int) -> int:
         return 0
 
 
+def result_path(log: Path, snapshot: str = "") -> Path:
+    """Return the file with cloud-init's result for the current boot, or for a snapshot."""
+    return log.with_name(f"{log.name}-result{snapshot and f'-{snapshot}'}.json")
+
+
 def _marker_path(log: Path, offset: int) -> Path:
     return log.with_name(f"{log.name}-boot-{offset}")

@@ -31,7 +31,8 @@
           seed.iso             the cloud-init seed
           ignition.json        the user-data if it is for Ignition; otherwise empty
           console.log          the serial log, rotated to ``console.log.0`` and so on;
-                               see blixard.services.guest.console_log
+                               see blixard.hypervisor.host.console_log
+          console.log-result*.json  see blixard.reconcile.vm.cloud_init_results
           nvram.fd             the UEFI variables; nvram-secure.fd with secure boot and its keys
           tpm.state            the initial TPM state, until the hypervisor has taken it over
         old-<id>/              the files that a VM left here when it failed over to another node

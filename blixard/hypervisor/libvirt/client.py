@@ -56,7 +56,7 @@ class LibvirtClient:
         self.timeout_seconds = timeout_seconds
         self.save_directory = directory / "qemu/save"
         self.tpm_state_directory = directory / "swtpm"
-        self.storage = StorageDrivers(self._libvirt_version)
+        self.storage = StorageDrivers(self.libvirt_version)
         self.fenced = FencedGuests()
         self.serial = KeyedQueue(self.fenced.check)
         pool = partial(DedicatedPool, uri, timeout_seconds=timeout_seconds)
@@ -76,7 +76,8 @@ class LibvirtClient:
             pool.close()
         await self.connection.close()
 
-    async def _libvirt_version(self) -> int:
+    async def libvirt_version(self) -> int:
+        """Return the version of libvirtd, such as 9000000 for 9.0.0."""
         return await self.connection.call(
             "read libvirt's version", lambda connect: int(connect.getLibVersion())
         )

@@ -26,6 +26,7 @@ from blixard.hypervisor.libvirt.migration import snapshots
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
+from blixard.hypervisor.libvirt.xml.isolated_nics import OVERRIDE_LIBVIRT_VERSION
 from blixard.hypervisor.libvirt.xml.rbd import with_connections
 from blixard.hypervisor.networks.table import NetworkTable
 
@@ -56,6 +57,9 @@ class DomainCalls:
             partial(lookup.check_identity, domain=domain, owner=self.client.owner),
         )
         domain = replace(domain, name=name)
+        is_isolated = any(nic.isolated_mac for nic in domain.nics)
+        if is_isolated and await self.client.libvirt_version() < OVERRIDE_LIBVIRT_VERSION:
+            domain = replace(domain, links_down=True)
         files = VmFiles(Path(domain.directory))
         source_xml = source_xml or await asyncio.to_thread(snapshots.noted_definition, files)
         await self.exports.before_volume_change(domain, running=False)

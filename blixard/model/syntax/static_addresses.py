@@ -80,6 +80,12 @@ def check_gateways_reachable(nic: NicSpec, field: str) -> None:
     addresses = [ip_interface(text) for text in nic.static_addresses or ()]
     for gateway in map(ip_address, nic.gateways or ()):
         own = [address for address in addresses if address.version == gateway.version]
+        if not own and nic.address and gateway.version == 4:
+            raise invalid(
+                field,
+                f"{gateway} needs a static IPv4 address, but {nic.address} lacks a prefix length: "
+                f"write for example {nic.address}/24",
+            )
         if not own:
             raise invalid(field, f"{gateway} needs a static IPv{gateway.version} address")
         if any(gateway == address.ip for address in own):
@@ -87,9 +93,15 @@ def check_gateways_reachable(nic: NicSpec, field: str) -> None:
         if gateway.version == 4:  # The first address of an IPv6 subnet does reach its routers.
             for address in own:
                 _check_host(gateway, address.network, field)
-        is_on_every_link = gateway.version == 6 and gateway.is_link_local
-        if not (is_on_every_link or any(gateway in address.network for address in own)):
-            raise invalid(field, f"{gateway} is outside the interface's subnet {own[0].network}")
+        # With any other prefix length, a gateway outside the subnet is probably a typing error.
+        has_no_subnet = any(address.network.num_addresses == 1 for address in own)
+        if str(gateway) in nic.on_link_gateways and not has_no_subnet:
+            raise invalid(
+                field,
+                f"{gateway} is outside the interface's subnet {own[0].network}: if the gateway is "
+                f"right, give the address as {own[0].ip}/{gateway.max_prefixlen}, or write a "
+                "network_config",
+            )
 
 
 def canonical(nic: NicSpec) -> NicSpec:

@@ -66,12 +66,13 @@ async def desired_domain(
             drivers=drivers,
             platform=guest_platform(record, ports.state(), ports.node),
         )
-        links_down = domain.links_down or ports.state().is_rehearsal
+        links_down = ports.state().is_rehearsal
+        is_cut_off = links_down or bool(record.drill)
         # The host cannot take down the link of a network adapter that the guest controls.
         devices = tuple(
             assignment
             for assignment in record.devices_on(ports.node)
-            if not (links_down and any(device.is_network for device in assignment.devices))
+            if not (is_cut_off and any(device.is_network for device in assignment.devices))
         )
         yield replace(
             domain,

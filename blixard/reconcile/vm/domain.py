@@ -6,7 +6,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.cloud_init.network import APPLY_AT_EVERY_BOOT, generate_config
+from blixard.cloud_init.network import (
+    APPLY_AT_EVERY_BOOT,
+    generate_config,
+    with_mac_identifier,
+    with_macs,
+)
 from blixard.hypervisor.contract.backend import (
     Cdrom,
     Disk,
@@ -22,7 +27,7 @@ from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
 from blixard.model.machine_layout import MachineLayout
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import VmSpec
+from blixard.model.vm import DhcpIdentifier, VmSpec
 from blixard.scheduler.placement.guest_cpu import boot_cpu
 from blixard.state.cluster import ClusterState
 
@@ -46,6 +51,7 @@ def build_domain(
     spec = record.spec
     buses = {disk.volume: disk.bus or None for disk in spec.disks}
     original_names = record.drill.volumes if record.drill else {}
+    isolated_macs = _isolated_macs(record)
     return Domain(
         uuid=record.uuid,
         name=record.name,
@@ -57,12 +63,18 @@ def build_domain(
             hostname=spec.hostname,
             instance_id=record.uuid,
             user_data=user_data,
-            network_config=spec.network_config or _default_network_config(spec),
+            network_config=with_macs(_network_config(spec), isolated_macs),
             vendor_data=APPLY_AT_EVERY_BOOT if spec.static_ips else "",
             is_attached=spec.has_seed(has_user_data=bool(record.user_data_fingerprint)),
         ),
         nics=tuple(
-            Nic(mac=nic.mac, network=nic.network, address=nic.address or "", model=spec.nic_model)
+            Nic(
+                mac=nic.mac,
+                network=nic.network,
+                address=nic.address or "",
+                model=spec.nic_model,
+                isolated_mac=isolated_macs.get(nic.mac, ""),
+            )
             for nic in spec.nics
         ),
         console_log=str(files.console_log),
@@ -92,7 +104,6 @@ def build_domain(
         boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
         cpu_model=spec.cpu_model,
         hardware_revision=spec.hardware_revision,
-        links_down=bool(record.drill),
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,
             disk_iops=spec.disk_limit_iops,
@@ -131,11 +142,26 @@ def guest_layout(record: VmRecord, state: ClusterState, node: str) -> MachineLay
     return layout if host and layout.machine in host.machines else replace(layout, machine="")
 
 
+def _isolated_macs(record: VmRecord) -> dict[str, str]:
+    """Map each interface of a drill's VM to the MAC address that the guest sees."""
+    if not record.drill:
+        return {}
+    originals = record.drill.macs or {}
+    return {nic.mac: originals.get(nic.mac) or nic.mac for nic in record.spec.nics}
+
+
+def _network_config(spec: VmSpec) -> str:
+    text = spec.network_config or _default_network_config(spec)
+    return with_mac_identifier(text) if spec.dhcp_identifier is DhcpIdentifier.MAC else text
+
+
 def _default_network_config(spec: VmSpec) -> str:
     """Return the default network-config for a VM that has none.
 
     A single interface needs no network-config, because the image and cloud-init bring that
-    interface up automatically, unless the VM has its own DNS servers or a static address.
+    interface up automatically, unless the VM has DNS servers, a static address or a DHCP
+    identifier.
     """
-    is_needed = len(spec.nics) > 1 or (spec.nics and spec.dns_servers) or spec.static_ips
+    has_settings = spec.dns_servers or spec.static_ips or spec.dhcp_identifier is DhcpIdentifier.MAC
+    is_needed = len(spec.nics) > 1 or (spec.nics and has_settings)
     return generate_config(spec.nics, spec.dns_servers) if is_needed else ""

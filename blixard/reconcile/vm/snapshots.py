@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from enum import StrEnum
+from functools import partial
 
 import structlog
 from msgspec.structs import replace
@@ -25,6 +26,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Firmware, Power, SnapshotState
 from blixard.reconcile.pools.foreign_snapshots import claim_snapshot_name
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.cloud_init_results import RESULTS_LEVEL, keep_with_snapshot
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.plan import Step
 from blixard.reconcile.vm.pool_files import admit_overwrite
@@ -159,8 +161,11 @@ class SnapshotReconciler:
     async def _execute(self, record: VmRecord, task: SnapshotTask, observed: Observation) -> None:
         snapshot, backend = task.snapshot, self._ports.backend
         if task.action is SnapshotAction.REPORT_READY:
-            await self._report(snapshot, ready_record(record, task, observed))
+            ready = ready_record(record, task, observed)
+            await self._keep_result(ready, record.report.console_offset if ready.memory else None)
+            await self._report(snapshot, ready)
         elif task.action is SnapshotAction.REPORT_GONE:
+            await self._keep_result(snapshot, None)
             await self._report(snapshot, snapshot, gone=True)
         elif task.action is SnapshotAction.REPORT_LOST:
             lost = BlixardError(
@@ -195,6 +200,11 @@ class SnapshotReconciler:
                 state = SnapshotState.FAILED if taking else SnapshotState.READY
                 _log.error("snapshot step failed", snapshot=snapshot.name, error=str(error))
                 await self._report(snapshot, _with_error(snapshot, state, error))
+
+    async def _keep_result(self, snapshot: SnapshotRecord, console_offset: int | None) -> None:
+        if self._ports.state().level >= RESULTS_LEVEL:
+            log = self._ports.files(self._uuid).console_log
+            await in_thread(partial(keep_with_snapshot, log, snapshot.name, console_offset))
 
     async def _require_all_volumes(self, record: VmRecord) -> None:
         """Apply earlier disk changes, and refuse a snapshot that would omit a volume.

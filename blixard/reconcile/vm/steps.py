@@ -11,6 +11,7 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
+from blixard.cloud_init.result import Result
 from blixard.hypervisor.contract.backend import Disk, Domain, DomainState, Observation
 from blixard.hypervisor.host.console_boot import mark_boot
 from blixard.model.errors import BlixardError, Code
@@ -20,6 +21,7 @@ from blixard.model.replicated.commands import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm import cloud_init_results
 from blixard.reconcile.vm.admission import Admission
 from blixard.reconcile.vm.clone import clone_disks
 from blixard.reconcile.vm.deletion import finish_deletion
@@ -121,7 +123,11 @@ class StepExecutor:
             await self._pause_or_resume(step, record)
         elif observed is not None and (revert := record.reverting_to) is not None:
             if step is Step.REPORT_REVERT:
-                await self._report(record, marked_report(record, observed, await self._mark_boot()))
+                log = self._files.console_log
+                offset = await self._mark_boot(
+                    partial(cloud_init_results.of_snapshot, log, revert.snapshot)
+                )
+                await self._report(record, marked_report(record, observed, offset))
             elif step is Step.REPORT_REVERTED:
                 await self._report(record, reverted_report(record, observed))
             else:
@@ -188,7 +194,10 @@ class StepExecutor:
             # fails, the domain keeps its substitute name.
             with suppress(BlixardError):
                 await self._ports.backend.rename(self._uuid, record.name)
-        offset = await self._mark_boot()
+        earlier_result = partial(
+            cloud_init_results.of_saved_guest, self._files.console_log, record.report.console_offset
+        )
+        offset = await self._mark_boot(earlier_result if observed and observed.saved else None)
         try:
             await self._ports.backend.start(self._uuid)
         except BlixardError:
@@ -232,5 +241,18 @@ class StepExecutor:
         if after is not None:
             await self._report(record, reset_report(record, after, offset))
 
-    async def _mark_boot(self) -> int:
-        return await asyncio.to_thread(mark_boot, self._files.console_log)
+    async def _mark_boot(self, earlier_result: Callable[[], Result | None] | None = None) -> int:
+        """Mark where the guest's next output begins in the console log, and return that offset.
+
+        :param earlier_result: returns cloud-init's result for a guest that continues a boot.
+        """
+        log = self._files.console_log
+        keeps_results = self._ports.state().level >= cloud_init_results.RESULTS_LEVEL
+
+        def mark() -> int:
+            result = earlier_result() if earlier_result and keeps_results else None
+            offset = mark_boot(log)
+            cloud_init_results.remember(log, offset, result)
+            return offset
+
+        return await asyncio.to_thread(mark)

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.cloud_init.network import generate_config
 from blixard.model.drill import DRILL_CHECKS_LEVEL, PASSED_CHECKS_MAX, DrillResult, DrillSchedule
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.operation import OperationKind
@@ -47,6 +48,7 @@ def temporary_spec(original: VmSpec, name: str, original_name: str) -> VmSpec:
         original,
         description=f"Temporary VM of a restore drill of {original_name}",
         labels={},
+        network_config=original.network_config or _fixed_addresses_config(original),
         nics=tuple(NicSpec(USER_NETWORK, nic.mac) for nic in original.nics),
         disks=tuple(
             replace(disk, volume=f"{name}-{number}")
@@ -63,6 +65,16 @@ def temporary_spec(original: VmSpec, name: str, original_name: str) -> VmSpec:
         autostart=Autostart.NEVER,
         deletion_protection=False,
     )
+
+
+def _fixed_addresses_config(original: VmSpec) -> str:
+    """Return a network-config with the addresses to which the guest's services may bind, or ''."""
+    nics = [
+        replace(nic, static_addresses=(f"{nic.address}/32",)) if nic.address else nic
+        for nic in original.nics
+    ]
+    is_needed = any(nic.static_addresses for nic in nics) and original.has_seed(has_user_data=False)
+    return generate_config(nics, original.dns_servers) if is_needed else ""
 
 
 def next_drill(state: ClusterState, node: str) -> DueDrill | None:

@@ -153,6 +153,10 @@ def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) ->
         yield rollback
     if old_disk.origin and old_disk.origin.image:
         yield f"after the return, the VM is based on {old_disk.origin.image.key or 'no image'}"
+        yield (
+            f"the VM keeps its current settings, including the firmware {vm.spec.firmware}: if "
+            "they have changed since, change them back with 'blixard vm update' before the return"
+        )
         if vm.has_copy:
             yield "the VM cannot fail over until its disks have been replicated again"
     if attached and keeps_volumes(vm, old_disk):

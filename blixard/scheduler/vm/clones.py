@@ -59,7 +59,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     inherits = "user_data" not in desired.given
     complete_request = replace(
         desired,
-        spec=replace(_inherit_spec(source, desired), disks=disks),
+        spec=replace(_inherit_spec(source, desired, state.level), disks=disks),
         given=frozenset(field.name for field in FIELDS),
         user_data=source.user_data_fingerprint if inherits else desired.user_data,
         tenant=desired.tenant or source.owner,
@@ -236,10 +236,10 @@ def _crash_consistency_warnings(source: VmRecord, desired: DesiredVm) -> tuple[s
     return (f"{why}: the clone's disks are only crash-consistent",) if why else ()
 
 
-def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
+def _inherit_spec(source: VmRecord, desired: DesiredVm, level: int) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, desired)
-    spec = identity.for_copy(source.spec)
+    spec = identity.for_copy(source.spec, level)
     spec = replace(spec, deletion_protection=False)
     for name in desired.given:
         value = getattr(desired.spec, name)

@@ -6,8 +6,19 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from blixard.cloud_init.network import RENEW_MACHINE_ID, uses_dhcp_in_version_1
 from blixard.foreign_vms.seed import DISABLE_CLOUD_INIT, FIRST_BOOT_EFFECTS
-from blixard.model.vm import CloudInitSeed, NicSpec, VmSpec
+from blixard.model.hardware import GuestOs
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import (
+    BUILT_IN_NETWORKS,
+    GUEST_NETWORK_LEVEL,
+    CloudInitSeed,
+    DhcpIdentifier,
+    NicSpec,
+    VmSpec,
+    VmState,
+)
 from blixard.scheduler.vm.nics import fresh_nics
 from blixard.state.cluster import ClusterState
 
@@ -21,9 +32,19 @@ def without_used_smbios(state: ClusterState, spec: VmSpec) -> VmSpec:
     return with_smbios_of(spec, VmSpec()) if spec.smbios_uuid and spec.smbios_uuid in used else spec
 
 
-def for_copy(spec: VmSpec) -> VmSpec:
+def for_copy(spec: VmSpec, level: int) -> VmSpec:
     """Return the spec of a second machine, whose seed makes cloud-init give it a new identity."""
-    return replace(with_smbios_of(spec, VmSpec()), cloud_init_seed=CloudInitSeed.ALWAYS)
+    return _with_own_lease(with_smbios_of(spec, VmSpec()), level)
+
+
+def _with_own_lease(spec: VmSpec, level: int) -> VmSpec:
+    """Return a spec whose seed keeps the guest from using its source's DHCP client identifier.
+
+    Windows always sends its MAC address, and needs no network-config for that.
+    """
+    if level >= GUEST_NETWORK_LEVEL and spec.os in {GuestOs.OTHER, GuestOs.LINUX}:
+        spec = replace(spec, dhcp_identifier=DhcpIdentifier.MAC)
+    return replace(spec, cloud_init_seed=CloudInitSeed.ALWAYS)
 
 
 def for_archive(state: ClusterState, archived: VmSpec) -> VmSpec:
@@ -35,11 +56,13 @@ def for_archive(state: ClusterState, archived: VmSpec) -> VmSpec:
     spec = without_used_smbios(state, archived)
     is_copy = spec != archived or any(nic.mac.lower() in state.macs for nic in spec.nics)
     if is_copy or spec.has_seed(has_user_data=False):
-        return replace(spec, nics=fresh_nics(spec.nics), cloud_init_seed=CloudInitSeed.ALWAYS)
+        return _with_own_lease(replace(spec, nics=fresh_nics(spec.nics)), state.level)
     return replace(spec, nics=tuple(NicSpec(nic.network, nic.mac.lower()) for nic in spec.nics))
 
 
-def for_restore(spec: VmSpec, replaced: VmSpec | None, *, keep_identity: bool) -> VmSpec:
+def for_restore(
+    spec: VmSpec, replaced: VmSpec | None, level: int, *, keep_identity: bool
+) -> VmSpec:
     """Return a backup's spec with the identifiers of the restored VM.
 
     :param replaced: the spec of the VM that the restore replaces. That VM keeps its generation ID
@@ -50,10 +73,12 @@ def for_restore(spec: VmSpec, replaced: VmSpec | None, *, keep_identity: bool) -
     if keep_identity:
         return spec
     if replaced is None:
-        return for_copy(spec)
+        return for_copy(spec, level)
     # The VM keeps its own MACs, which the backup's guest can learn only from a seed.
     if [nic.mac for nic in replaced.nics] != [nic.mac for nic in spec.nics]:
-        spec = for_copy(spec)
+        spec = for_copy(spec, level)
+    elif replaced.dhcp_identifier is DhcpIdentifier.MAC:
+        spec = replace(spec, dhcp_identifier=DhcpIdentifier.MAC)
     return with_smbios_of(spec, replaced)
 
 
@@ -63,10 +88,34 @@ def with_smbios_of(spec: VmSpec, other: VmSpec) -> VmSpec:
 
 
 def copy_warnings(original: VmSpec, copy: VmSpec) -> tuple[str, ...]:
-    """Return a warning if the copy of an imported guest gets a seed."""
-    if copy.cloud_init_seed in {original.cloud_init_seed, CloudInitSeed.AUTO}:
-        return ()
-    return (f"{copy.name} is a new machine with its own cloud-init seed: {FIRST_BOOT_EFFECTS}",)
+    """Warn if the copy of an imported guest gets a seed, or if a copy may take a DHCP lease."""
+    warnings = []
+    if copy.cloud_init_seed not in {original.cloud_init_seed, CloudInitSeed.AUTO}:
+        warnings.append(
+            f"{copy.name} is a new machine with its own cloud-init seed: {FIRST_BOOT_EFFECTS}"
+        )
+    if (
+        copy.dhcp_identifier is DhcpIdentifier.MAC
+        and any(nic.network not in BUILT_IN_NETWORKS for nic in copy.nics)
+        and uses_dhcp_in_version_1(copy.network_config)
+    ):
+        warnings.append(
+            f"{copy.name} can get the same DHCP address as {original.name}, because a "
+            f"network-config of version 1 cannot set a DHCP identifier: {RENEW_MACHINE_ID}"
+        )
+    return tuple(warnings)
+
+
+def user_data_warnings(vm: VmRecord) -> Iterator[str]:
+    """Yield a warning about new user-data if the guest has had its first boot."""
+    if vm.report.power_generation and vm.report.state is not VmState.CREATING:
+        yield (
+            f"{vm.name} has already booted, so the guest does not apply the new user-data, "
+            "including SSH keys, password and packages. To apply it, run 'cloud-init clean' in "
+            f"the guest, and then 'blixard vm restart {vm.name}'. That replaces the SSH host keys, "
+            "repeats runcmd and removes no authorized key: change keys in the guest instead, for "
+            "example with ansible.posix.authorized_key"
+        )
 
 
 def seed_warnings(

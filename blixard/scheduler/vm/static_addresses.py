@@ -7,8 +7,9 @@ from ipaddress import ip_interface
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import BUILT_IN_NETWORKS, NicSpec, VmSpec
+from blixard.model.vm import BUILT_IN_NETWORKS, GUEST_NETWORK_LEVEL, NicSpec, VmSpec
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import level_blocker
 from blixard.state.vm.addresses import overlay_subnet
 from blixard.state.vm.static_addresses import find_duplicate, is_same_segment
 
@@ -46,7 +47,24 @@ def _describe(state: ClusterState, vm: VmRecord) -> str:
 def check_no_network_config(spec: VmSpec) -> None:
     """Refuse static addresses that the VM's own network-config would override."""
     if spec.network_config and spec.static_ips:
-        raise invalid("spec.nics", "a VM cannot have both static addresses and a network-config")
+        raise invalid(
+            "spec.nics",
+            "a VM cannot have both static addresses and a network-config: to replace the "
+            "network-config, add --no-network-config to 'blixard vm update', or "
+            "network_config='' to the task",
+        )
+
+
+def check_network_config_change(state: ClusterState, spec: VmSpec) -> None:
+    """Refuse any change of a VM's network-config, except its replacement with static addresses."""
+    reason = level_blocker(state, GUEST_NETWORK_LEVEL)
+    if spec.network_config or not spec.static_ips:
+        reason = (
+            "cannot be changed on an existing VM: replace it with static addresses, or delete "
+            f"{spec.name} and create it again"
+        )
+    if reason:
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.network_config")
 
 
 def change_warnings(state: ClusterState, old: VmSpec | None, new: VmSpec) -> Iterator[str]:

@@ -123,12 +123,7 @@ class _PowerChange:
 
 _ON = frozenset({VmState.RUNNING, VmState.STARTING, VmState.MIGRATING})
 
-_UPDATE_ACTIONS = {
-    "user_data": (
-        "update user_data, which cloud-init reads only at first boot: if the guest has already "
-        "booted, run 'cloud-init clean' in the guest and reboot"
-    )
-}
+_UPDATE_ACTIONS = {"user_data": "update user_data, which cloud-init reads only at first boot"}
 """Action texts for updates whose effect is not obvious from the field name."""
 
 _NO_TRANSFER = TenantTransfer((), ())
@@ -271,6 +266,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             reason=Reason.REBUILD_REQUIRED,
         )
     for field in changed:
+        if field.name == "network_config":
+            static_addresses.check_network_config_change(state, spec)
         if change_of(field, record.spec, spec) is Change.NEVER:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -398,6 +395,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
+            *(identity.user_data_warnings(record) if user_data_changed else ()),
             *static_addresses.change_warnings(state, record.spec, spec),
             *identity.seed_warnings(
                 record.spec,

@@ -33,7 +33,7 @@ from blixard.model.operation import OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.schedule import MESSAGE_MAX
-from blixard.model.vm import Power, WaitCondition
+from blixard.model.vm import GUEST_NETWORK_LEVEL, Power, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun, until_begun
 from blixard.scheduler.backup.drills import passed_result, temporary_spec
@@ -114,8 +114,14 @@ class _DrillPlan(RestorePlan):
         origin = replace(
             self._origin, volumes=dict(zip(names, self._original_volumes, strict=True))
         )
+        spec = body.vm.spec
+        if state.level >= GUEST_NETWORK_LEVEL:
+            # With its own MAC addresses, a guest without a seed finds the settings on its disk.
+            pairs = zip(spec.nics, self.spec.nics, strict=True)
+            origin = replace(origin, macs={new.mac: old.mac for new, old in pairs})
+            spec = replace(spec, cloud_init_seed=self.spec.cloud_init_seed)
         # A home node would keep capacity reserved for the VM.
-        return replace(body, vm=replace(body.vm, drill=origin, home=UNSET))
+        return replace(body, vm=replace(body.vm, spec=spec, drill=origin, home=UNSET))
 
 
 class _DrillFailedError(Exception):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import aclosing
+from pathlib import Path
 
 from blixard.cloud_init.result import (
     RESULT_BYTES_MAX,
@@ -12,26 +13,28 @@ from blixard.cloud_init.result import (
     Result,
     parse_result_file,
 )
+from blixard.hypervisor.host.console_log import LogReader
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.vm import cloud_init_results
 from blixard.services.base.node_context import NodeContext
-from blixard.services.guest.console_log import LogReader
 
 POLL_SECONDS = 3.0
 """The interval between reads of the result file, about which the guest agent sends no event."""
 
 
 class CloudInitWatch:
-    """Watches one start of a guest, whose console output `reader` returns.
+    """Watches one start of a guest, whose output begins at `offset` in the log file `inode`.
 
     The result file is the better source. The console serves guests without an agent, and those
     whose agent may not read files, as in the Red Hat family.
     """
 
-    def __init__(self, node_ctx: NodeContext, reader: LogReader) -> None:
+    def __init__(self, node_ctx: NodeContext, log: Path, offset: int, inode: int) -> None:
         self._node_ctx = node_ctx
-        self._reader = reader
-        self._console = ConsoleScanner()
+        self._log, self._offset = log, offset
+        self._reader = LogReader(log, offset, inode)
+        self._console: ConsoleScanner | None = None
         self._next_poll = 0.0
         self._file_result: Result | None = None
 
@@ -44,13 +47,16 @@ class CloudInitWatch:
 
         :raises BlixardError: FAILED_PRECONDITION if it has finished with errors.
         """
-        earlier = self._console.result
-        await asyncio.to_thread(self._scan_console)
+        earlier = self._console.result if self._console else None
+        keeps_result = self._node_ctx.state.level >= cloud_init_results.RESULTS_LEVEL
+        console = await asyncio.to_thread(self._scan_console, keeps_result)
         now = asyncio.get_running_loop().time
-        if self._console.result != earlier or now() >= self._next_poll:
+        if console.result != earlier or now() >= self._next_poll:
             self._file_result = await self._read_result_file(record)
             self._next_poll = now() + POLL_SECONDS
-        result = self._file_result or self._console.result
+        result = console.result
+        if self._file_result:
+            result = Result((*console.errors_before_reboot, *self._file_result.errors))
         if result and result.errors:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -60,9 +66,14 @@ class CloudInitWatch:
             )
         return result is not None
 
-    def _scan_console(self) -> None:
+    def _scan_console(self, keeps_result: bool) -> ConsoleScanner:
+        saved = cloud_init_results.recall(self._log, self._offset)
+        console = self._console = self._console or ConsoleScanner(saved)
         while output := self._reader.read():
-            self._console.feed(output)
+            console.feed(output)
+        if keeps_result and console.result != saved:
+            cloud_init_results.remember(self._log, self._offset, console.result)
+        return console
 
     async def _read_result_file(self, record: VmRecord) -> Result | None:
         if not record.report.agent_connected:

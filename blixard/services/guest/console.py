@@ -9,10 +9,10 @@ from pathlib import Path
 
 from blixard.aiokit.filewatch import FileWatch
 from blixard.aiokit.tasks import cancel_all
+from blixard.hypervisor.host.console_log import CHUNK_BYTES, LogReader, newest_start, tail_start
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.services.base.node_context import NodeContext
-from blixard.services.guest.console_log import CHUNK_BYTES, LogReader, newest_start, tail_start
 from blixard.services.guest.migrated_sessions import wait_until_vm_leaves, was_live_migration
 
 FINAL_OUTPUT_SECONDS = 0.2

@@ -11,6 +11,7 @@ import structlog
 from blixard.aiokit.tasks import cancel_all
 from blixard.hypervisor.contract.backend import ConsoleStream
 from blixard.hypervisor.contract.display import DisplayStream
+from blixard.hypervisor.host.console_log import LogReader, newest_start
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
@@ -18,7 +19,6 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.services.base.context import CallContext
 from blixard.services.guest.console import follow_log
-from blixard.services.guest.console_log import LogReader, newest_start
 from blixard.services.guest.migrated_sessions import migrated_to
 
 _log = structlog.get_logger(__name__)

@@ -19,7 +19,6 @@ from blixard.scheduler.migration.clone_placement import waiting_message
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest import cloud_init
 from blixard.services.guest.console import LineSearch, watch_directory
-from blixard.services.guest.console_log import LogReader
 from blixard.services.views import pending_changes
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -222,7 +221,7 @@ class _Waiter:
             if self._text:
                 self._search = LineSearch(log, self._text, *boot)
             if _W.CLOUD_INIT in self._conditions:
-                self._cloud_init = cloud_init.CloudInitWatch(self._node_ctx, LogReader(log, *boot))
+                self._cloud_init = cloud_init.CloudInitWatch(self._node_ctx, log, *boot)
         return True
 
     async def _find_text(self) -> bool:

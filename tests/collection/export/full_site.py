@@ -81,6 +81,7 @@ WEB = {
     "smbios_uuid": "6f1c2a9e-3b7d-4c58-9a10-5e2f8d4b7c31",
     "smbios_serial": "0042",
     "cloud_init_seed": "auto",
+    "dhcp_identifier": "mac",
     "cpu_model": "fake",
     "hardware_revision": 0,
     "video": "none",

@@ -60,7 +60,7 @@ HARMLESS = {
     "VM": "image vcpus memory disk nics nics.mac nics.address nics.forwards description "
     "nics.static_addresses nics.gateways "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
-    "boot_order cpu_model hardware_revision devices video "
+    "boot_order cpu_model hardware_revision devices video dhcp_identifier "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 cloud_init_seed "

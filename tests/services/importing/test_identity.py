@@ -95,7 +95,7 @@ def test_restore_adds_the_seed_only_with_other_macs() -> None:
         (other, False, True),
         (None, False, True),
     ):
-        restored = identity.for_restore(spec, replaced, keep_identity=keep_identity)
+        restored = identity.for_restore(spec, replaced, 22, keep_identity=keep_identity)
         assert restored.has_seed(has_user_data=False) is is_copy
         assert announces_first_boot(identity.copy_warnings(spec, restored)) is is_copy
 

@@ -52,6 +52,8 @@ async def test_mistakes_are_refused(node: InProcessNode) -> None:
         (static("192.0.2.255/24"), "not a host's address"),
         (static("2001:db8::21/64 2001:DB8::21/48"), "given twice"),
         (static("192.0.2.21/24", "192.0.3.1"), "outside the interface's subnet 192.0.2.0/24"),
+        (static("192.0.2.21/24", "192.0.3.1"), "as 192.0.2.21/32, or write a network_config"),
+        ((NicSpec("lan", address="192.0.2.9", gateways=("192.0.2.1",)),), "lacks a prefix length"),
         (static("192.0.2.21/24", "192.0.2.21"), "own address"),
         (static("192.0.2.21/24", "192.0.2.255"), "not a host's address"),
         (static("192.0.2.21/24", "192.0.2.1/24"), "not an address such as"),
@@ -71,6 +73,27 @@ async def test_a_network_config_excludes_static_addresses(node: InProcessNode) -
         await node.apply(image="tiny", network_config="version: 2")
 
 
+async def test_static_addresses_replace_a_network_config(node: InProcessNode) -> None:
+    await node.apply(image="tiny", network_config="version: 2", state=DesiredState.STARTED)
+    await node.wait("web1", WaitCondition.RUNNING)
+    error = await refusal(node.apply(update_mask=("network_config",)))
+    assert "replace it with static addresses" in error.message
+    reply = await node.apply(
+        nics=NICS, dns_servers=DNS, update_mask=("network_config", "nics", "dns_servers")
+    )
+    assert reply.reboot_required and "second start" in reply.warnings[0]
+    assert b"192.0.2.21/24" in seed(node)["network-config"] and "vendor-data" in seed(node)
+
+
+async def test_a_single_address_can_have_a_gateway_outside_it(node: InProcessNode) -> None:
+    await node.apply(image="tiny", nics=static("203.0.113.7/32", "192.0.2.1"))
+    (device,) = yaml.safe_load(seed(node)["network-config"])["ethernets"].values()
+    assert device["routes"] == [
+        {"to": "192.0.2.1/32", "via": "0.0.0.0", "scope": "link"},
+        {"to": "0.0.0.0/0", "via": "192.0.2.1", "metric": 50, "on-link": True},
+    ]
+
+
 async def test_the_interface_with_a_gateway_has_the_default_route(node: InProcessNode) -> None:
     await node.apply(image="tiny", nics=(NicSpec("nat"), *NICS), dns_servers=DNS)
     first, second = yaml.safe_load(seed(node)["network-config"])["ethernets"].values()
@@ -80,7 +103,7 @@ async def test_the_interface_with_a_gateway_has_the_default_route(node: InProces
         "addresses": ["192.0.2.21/24", "2001:db8::21/64"],
         "routes": [
             {"to": "0.0.0.0/0", "via": "192.0.2.1", "metric": 51},
-            {"to": "::/0", "via": "fe80::1", "metric": 51},
+            {"to": "::/0", "via": "fe80::1"},
         ],
         "nameservers": {"addresses": list(DNS)},
     }

@@ -6,8 +6,10 @@ import asyncio
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.cloud_init.result import RESULT_BYTES_MAX, RESULT_PATH, ConsoleScanner, Result
+from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
@@ -61,8 +63,13 @@ def forbid_reading_files(node: InProcessNode) -> None:
         (BEGUN + CAUSE + FAILED + FINISHED, Result(ERRORS)),
         (FINISHED + b"[   99.10] reboot: Restarting system\r\n", None),
         (FAILED + FINISHED + BEGUN + FINISHED, Result(())),
+        (BEGUN + CAUSE + BEGUN + FINISHED, Result(ERRORS[:1])),
+        (BEGUN + CAUSE + BEGUN + FINISHED + BEGUN + FINISHED, Result(())),
     ],
-    ids=["unfinished", "warning", "error", "rebooting", "error in an earlier boot"],
+    ids=[
+        *("unfinished", "warning", "error", "rebooting", "error in an earlier boot"),
+        *("reboot after a failed package", "later reboot"),
+    ],
 )
 def test_console_output_gives_the_latest_boots_result(
     output: bytes, expected: Result | None
@@ -128,3 +135,56 @@ async def test_a_viewer_cannot_read_the_errors(running: InProcessNode) -> None:
     request = r.WaitVmRequest(name="web1", conditions=(CLOUD_INIT,))
     error = await refusal(running.call("VmService/WaitVm", request, role=Role.VIEWER))
     assert error.code is Code.PERMISSION_DENIED
+
+
+async def test_a_package_that_failed_before_a_reboot_fails_the_wait(running: InProcessNode) -> None:
+    print_to_console(running, BEGUN + CAUSE + BEGUN + FINISHED)
+    await write_result(running, [])
+    assert ERRORS[0] in (await refusal(running.wait("web1", CLOUD_INIT))).message
+
+
+async def test_the_result_outlasts_the_log_but_not_a_reboot(running: InProcessNode) -> None:
+    forbid_reading_files(running)
+    print_to_console(running, BEGUN + FINISHED)
+    await running.wait("web1", CLOUD_INIT)
+    running.runtime.node_ctx.console_log(running.vm("web1").uuid).write_bytes(b"")
+    await running.wait("web1", CLOUD_INIT, seconds=0)
+    print_to_console(running, BEGUN)
+    error = await refusal(running.wait("web1", CLOUD_INIT, seconds=0))
+    assert error.code is Code.DEADLINE_EXCEEDED
+
+
+async def test_a_revert_returns_to_the_result_of_the_snapshot(running: InProcessNode) -> None:
+    forbid_reading_files(running)
+    for name, output in (("early", BEGUN), ("good", FINISHED), ("bad", BEGUN + FAILED + FINISHED)):
+        print_to_console(running, output)
+        await running.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("web1", name))
+        await running.until(lambda: running.vm("web1").kept_snapshots[-1].state == "ready")
+
+    async def revert(name: str) -> None:
+        await running.call("VmService/RevertVmSnapshot", r.RevertVmSnapshotRequest("web1", name))
+        await running.until(lambda: running.vm("web1").settled)
+        await running.wait("web1", CLOUD_INIT, seconds=0)
+
+    await revert("good")
+    assert (await refusal(revert("early"))).code is Code.DEADLINE_EXCEEDED
+    assert (await refusal(revert("bad"))).reason == Reason.CLOUD_INIT_FAILED
+
+
+async def test_a_guest_with_saved_memory_keeps_its_result(
+    running: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forbid_reading_files(running)
+    print_to_console(running, BEGUN + FINISHED)
+    observe = running.backend.observe
+
+    async def with_saved_memory(uuid: str) -> Observation | None:
+        observed = await observe(uuid)
+        return observed and replace(observed, saved=observed.state is DomainState.STOPPED)
+
+    await running.apply(state=DesiredState.STOPPED)
+    await running.wait("web1", WaitCondition.STOPPED)
+    monkeypatch.setattr(running.backend, "observe", with_saved_memory)
+    await running.apply(state=DesiredState.STARTED)
+    await running.wait("web1", WaitCondition.RUNNING)
+    await running.wait("web1", CLOUD_INIT, seconds=0)

@@ -111,6 +111,12 @@ async def test_seed_configures_every_interface(node: InProcessNode) -> None:
     await node.until_backend(lambda: node.vm("one").spec.nics[1].mac.encode() in seed(node, "one"))
 
 
+async def test_new_user_data_before_the_first_boot_causes_no_warning(node: InProcessNode) -> None:
+    await node.apply(image="tiny")
+    await node.wait("web1", W.STOPPED)
+    assert not (await node.apply(user_data=GOOD)).warnings
+
+
 async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=DesiredState.STARTED, user_data=GOOD)
     await node.wait("web1", W.RUNNING)
@@ -122,7 +128,9 @@ async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode)
         assert (reply.changed, reply.reboot_required) == (changed, False)
         if changed:
             (action,) = reply.actions
-            assert action.startswith("update user_data") and "cloud-init clean" in action
+            assert action.startswith("update user_data")
+            (warning,) = reply.warnings
+            assert "'blixard vm restart web1'" in warning and "authorized_key" in warning
             texts = [yaml.safe_load(text)["user_data"] for text in (reply.before, reply.after)]
             assert texts[0] != texts[1] and "battery" not in reply.after
     await node.until_backend(lambda: b"battery-staple" in seed(node, "web1"))

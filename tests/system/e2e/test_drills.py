@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(1800)]
 NAME = "e2e-drill1"
 BOOT_SECONDS = 600
 DATA = "/dev/$(basename $(dirname $(grep -lx data /sys/block/*/serial)))"
-LINK_IS_DOWN = "ip link set eth0 up; sleep 2; grep -x 0 /sys/class/net/eth0/carrier"
+IS_CUT_OFF = "grep -x 1 /sys/class/net/eth0/carrier; ! ip route | grep default"
 
 
 def exit_code(client: Client, script: str) -> int:
@@ -89,11 +89,11 @@ def test_a_good_backup_passes_and_a_backup_without_a_boot_sector_fails(
         client.create_vm(spec, power=Power.RUNNING)
         client.wait_vm(NAME, [WaitCondition.AGENT], timeout_seconds=BOOT_SECONDS)
         assert exit_code(client, f"echo precious | dd of={DATA} conv=fsync") == 0
-        assert exit_code(client, LINK_IS_DOWN) == 1, "the original's link is up"
+        assert exit_code(client, IS_CUT_OFF) == 1, "the original has a default route"
         good = client.backup_vm(NAME)
         assert exit_code(client, "dd if=/dev/zero of=/dev/vda bs=512 count=1 conv=fsync") == 0
 
-        passed = drill(client, BOOT_SECONDS, f"head -c 8 {DATA} | grep precious; {LINK_IS_DOWN}")
+        passed = drill(client, BOOT_SECONDS, f"head -c 8 {DATA} | grep precious; {IS_CUT_OFF}")
         assert (passed.state, passed.message) == (OperationState.COMPLETED, "")
         assert passed.drill is not None
         assert not leftovers(client, passed)

@@ -18,7 +18,8 @@ from blixard.hypervisor.libvirt.migration.offline_transfer import connect_to_tar
 from blixard.model.errors import BlixardError, Code
 
 _BOOT_MARKER = "-boot-"
-_NAME = re.compile(rf"log(?:/([0-9]{{1,4}})|({_BOOT_MARKER}[0-9]{{1,20}}))")
+_RESULT = r"-result(?:-[A-Za-z0-9_.-]{1,100})?\.json"
+_NAME = re.compile(rf"log(?:/([0-9]{{1,4}})|({_BOOT_MARKER}[0-9]{{1,20}}|{_RESULT}))")
 
 FILES_MAX = 3
 FILE_BYTES_MAX = 2 << 20
@@ -42,6 +43,9 @@ def files_to_send(log: Path) -> dict[str, Path]:
         for path in boot_markers
         if path.stat().st_ino in inodes
     }
+    for path in log.parent.glob(f"{log.name}-result*.json"):
+        if _NAME.fullmatch(name := f"log{path.name.removeprefix(log.name)}"):
+            files[name] = path
     return files
 
 
@@ -50,8 +54,8 @@ def target_path(name: str, log: Path) -> Path:
     match = _NAME.fullmatch(name)
     if match is None:
         raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
-    number, boot_marker = match.groups()
-    return log.with_name(f"{log.name}{boot_marker}" if boot_marker else f"{log.name}.{int(number)}")
+    number, suffix = match.groups()
+    return log.with_name(f"{log.name}{suffix}" if suffix else f"{log.name}.{int(number)}")
 
 
 def compact(log: Path) -> None:

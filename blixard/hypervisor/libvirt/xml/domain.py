@@ -39,6 +39,7 @@ from blixard.hypervisor.libvirt.xml.host_devices import add_host_devices
 from blixard.hypervisor.libvirt.xml.identity import add_identity
 from blixard.hypervisor.libvirt.xml.ignition import add_ignition
 from blixard.hypervisor.libvirt.xml.io_limits import add_io_limits
+from blixard.hypervisor.libvirt.xml.isolated_nics import isolate_nics
 from blixard.hypervisor.libvirt.xml.machine_layout import read_layout
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
@@ -165,6 +166,7 @@ def domain_xml(
     add_host_devices(devices, metadata, domain.devices)
     add_identity(root, domain)
     add_ignition(root, domain)
+    isolate_nics(root, domain)
     mark.attrib |= hardware_summary(root)
     add_hotplug_ports(devices)
     indent(root)

@@ -58,7 +58,7 @@ export function DrillDialog({ backup: { id, name, store, created_at_ms }, onClos
       request=${checks && { name, backup: id, store, ...checks }}
       dryRun
       plan=${plan}
-      summary="The backup boots in a temporary VM whose network links are down. ${name} is not affected."
+      summary="The backup boots in a temporary VM whose network reaches nothing. ${name} is not affected."
       success="Started the drill of ${name}"
       onClose=${onClose}
     >

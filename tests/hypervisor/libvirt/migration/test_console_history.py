@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from blixard.hypervisor.host.console_boot import boot_inode, mark_boot
+from blixard.hypervisor.host.console_boot import boot_inode, mark_boot, result_path
+from blixard.hypervisor.host.console_log import log_files
 from blixard.hypervisor.libvirt.migration.console_history import (
     FILE_BYTES_MAX,
     compact,
@@ -14,7 +15,6 @@ from blixard.hypervisor.libvirt.migration.console_history import (
     target_path,
 )
 from blixard.model.errors import BlixardError, Code
-from blixard.services.guest.console_log import log_files
 
 
 def test_current_log_becomes_the_newest_rotated_log_on_the_target(tmp_path: Path):
@@ -33,6 +33,14 @@ def test_current_log_becomes_the_newest_rotated_log_on_the_target(tmp_path: Path
         "console.log.2": "oldest",
         f"console.log-boot-{offset}": "new",
     }
+
+
+def test_results_of_cloud_init_move_with_the_log(tmp_path: Path):
+    log, target_log = tmp_path / "console.log", tmp_path / "there" / "console.log"
+    for snapshot in ("", "before-upgrade"):
+        result_path(log, snapshot).touch()
+    received = {target_path(name, target_log) for name in files_to_send(log)}
+    assert received == {result_path(target_log), result_path(target_log, "before-upgrade")}
 
 
 def test_boot_marker_of_a_deleted_log_is_not_sent(tmp_path: Path):

@@ -516,6 +516,7 @@ options:
           - A string or a mapping. By default, a VM with several interfaces uses DHCP on all of them,
             and a VM with one interface uses the image's configuration.
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
+            An empty string removes the configuration of a VM that gets a static address in the same task.
         type: str
       dns_servers: &id042
         description:
@@ -525,7 +526,18 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      firmware: &id043
+      dhcp_identifier: &id043
+        description:
+          - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac
+            makes cloud-init select the MAC address. A clone, and a backup or an archive that becomes
+            a new VM, get mac. Use mac for an image that contains a machine ID. Cannot be changed later.'
+          - The default for a new VM is V(auto).
+        type: str
+        choices:
+          - auto
+          - mac
+        version_added: 0.19.0
+      firmware: &id044
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -534,7 +546,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id044
+      graphics: &id045
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -546,7 +558,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id045
+      os: &id046
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -560,7 +572,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id046
+      disk_bus: &id047
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -572,7 +584,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id047
+      nic_model: &id048
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -585,7 +597,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id048
+      clock: &id049
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -595,31 +607,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id049
+      tpm: &id050
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id050
+      secure_boot: &id051
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id051
+      hyperv: &id052
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id052
+      drivers: &id053
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id053
+      generation_id: &id054
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -627,26 +639,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id054
+      smbios_uuid: &id055
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id055
+      smbios_serial: &id056
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id056
+      secure_boot_2023: &id057
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id057
+      boot_order: &id058
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -655,7 +667,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id058
+      hardware_revision: &id059
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -663,7 +675,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id059
+      devices: &id060
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -672,7 +684,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id060
+      video: &id061
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -684,7 +696,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id061
+      cloud_init_seed: &id062
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -696,7 +708,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id062
+      quiesce_replicas: &id063
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -707,7 +719,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id063
+      quiesce_backups: &id064
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -717,7 +729,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id064
+      ha: &id065
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -731,7 +743,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id065
+      max_loss: &id066
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -740,7 +752,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id066
+      on_crash: &id067
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -750,7 +762,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id067
+      autostart: &id068
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -760,13 +772,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id068
+      autostart_order: &id069
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id069
+      autostart_delay: &id070
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -816,31 +828,32 @@ options:
       user_data: *id040
       network_config: *id041
       dns_servers: *id042
-      firmware: *id043
-      graphics: *id044
-      os: *id045
-      disk_bus: *id046
-      nic_model: *id047
-      clock: *id048
-      tpm: *id049
-      secure_boot: *id050
-      hyperv: *id051
-      drivers: *id052
-      generation_id: *id053
-      smbios_uuid: *id054
-      smbios_serial: *id055
-      secure_boot_2023: *id056
-      boot_order: *id057
-      hardware_revision: *id058
-      devices: *id059
-      video: *id060
-      cloud_init_seed: *id061
-      quiesce_replicas: *id062
-      quiesce_backups: *id063
-      ha: *id064
-      max_loss: *id065
-      on_crash: *id066
-      autostart: *id067
-      autostart_order: *id068
-      autostart_delay: *id069
+      dhcp_identifier: *id043
+      firmware: *id044
+      graphics: *id045
+      os: *id046
+      disk_bus: *id047
+      nic_model: *id048
+      clock: *id049
+      tpm: *id050
+      secure_boot: *id051
+      hyperv: *id052
+      drivers: *id053
+      generation_id: *id054
+      smbios_uuid: *id055
+      smbios_serial: *id056
+      secure_boot_2023: *id057
+      boot_order: *id058
+      hardware_revision: *id059
+      devices: *id060
+      video: *id061
+      cloud_init_seed: *id062
+      quiesce_replicas: *id063
+      quiesce_backups: *id064
+      ha: *id065
+      max_loss: *id066
+      on_crash: *id067
+      autostart: *id068
+      autostart_order: *id069
+      autostart_delay: *id070
 """

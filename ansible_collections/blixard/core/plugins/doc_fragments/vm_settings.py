@@ -163,7 +163,8 @@ options:
         Cannot be changed later.
       - A string or a mapping. By default, a VM with several interfaces uses DHCP on all of them, and
         a VM with one interface uses the image's configuration.
-      - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
+      - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses. An
+        empty string removes the configuration of a VM that gets a static address in the same task.
     type: str
   dns_servers:
     description:
@@ -173,6 +174,17 @@ options:
     type: list
     elements: str
     version_added: 0.14.0
+  dhcp_identifier:
+    description:
+      - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac makes
+        cloud-init select the MAC address. A clone, and a backup or an archive that becomes a new VM,
+        get mac. Use mac for an image that contains a machine ID. Cannot be changed later.'
+      - The default for a new VM is V(auto).
+    type: str
+    choices:
+      - auto
+      - mac
+    version_added: 0.19.0
   firmware:
     description:
       - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the next

@@ -18,8 +18,8 @@ _REBUILD = "VmService/RebuildVm"
 _OFF = ("stopped", "stopping", "failed")
 _SEPARATE_OPTIONS = ("deletion_protection", "pool")
 """Options whose change can forbid a rebuild that the dry run has accepted."""
-_SECOND_START = "only at the second start"
-"""Marks the daemon's warning about a first static address, which does not apply to a new root disk."""
+_AFTER_FIRST_BOOT = ("only at the second start", "does not apply the new user-data")
+"""Mark the daemon's warnings about a guest that has booted, which do not apply to a new root disk."""
 
 
 def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dict, bool], dict]) -> dict:
@@ -46,7 +46,9 @@ def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dic
     try:
         if result["changed"] and not check_mode:  # new user data or memory changes the warnings
             warnings = _check(client, params, vm, check_mode)
-        kept = [text for text in result.get("warnings", ()) if _SECOND_START not in text]
+        kept = [text for text in result.get("warnings", ()) if not any(mark in text for mark in _AFTER_FIRST_BOOT)]
+        if "update firmware" in result["actions"]:
+            kept.append("the former root disk needs the former firmware: change it back before a return to that disk")
         result.update(changed=True, warnings=[*kept, *warnings], old_disk="")
         if not check_mode:
             if vm["status"]["state"] != "failed":

@@ -59,6 +59,7 @@ SPEC_FIELDS = {
     'devices': 'devices',
     'video': 'video',
     'cloud_init_seed': 'cloud_init_seed',
+    'dhcp_identifier': 'dhcp_identifier',
 }
 """Option of blixard_vm -> field of VmSpec."""
 

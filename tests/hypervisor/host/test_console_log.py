@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from blixard.hypervisor.host.console_boot import boot_inode, mark_boot
+from blixard.hypervisor.host.console_log import LogReader, log_files, tail_start
 from blixard.services.guest.console import LineSearch
-from blixard.services.guest.console_log import LogReader, log_files, tail_start
 
 
 class Writer:
