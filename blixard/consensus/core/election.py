@@ -63,6 +63,9 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
     if raft.role is Role.FOLLOWER:
         return
     is_pre_vote = raft.role is Role.PRE_CANDIDATE
+    if is_pre_vote and message.kind is _VOTE_RESP:
+        _count_late_vote(raft, message)
+        return
     if message.kind is not (_PRE_VOTE_RESP if is_pre_vote else _VOTE_RESP):
         return
     # Only the first response from each voter counts.
@@ -73,6 +76,20 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
     elif result is VoteResult.WON and is_pre_vote:
         _start_election(raft, b"")
     elif result is VoteResult.WON:
+        raft.become_leader()
+        outbound.broadcast_append(raft)
+
+
+def _count_late_vote(raft: Raft, message: Message) -> None:
+    """Count a vote that arrives after the candidate has timed out and started a pre-vote.
+
+    A voter with a slow disk answers later than the election timeout. A pre-vote changes neither the
+    term, the vote nor the log, so the result is that of a candidate with a longer timeout.
+    """
+    if raft.open_election is None:
+        return
+    raft.open_election.setdefault(message.sender, not message.reject)
+    if raft.tracker.tally(raft.open_election) is VoteResult.WON:
         raft.become_leader()
         outbound.broadcast_append(raft)
 

@@ -345,6 +345,17 @@ class RawNode:
         """
         return self._raft.election_elapsed
 
+    @property
+    def is_overtaken(self) -> bool:
+        """Whether this node is the leader, and has committed an entry without its own copy."""
+        raft = self._raft
+        own_progress = raft.tracker.own
+        return (
+            raft.role is _LEADER
+            and own_progress is not None
+            and raft.log.committed > own_progress.match
+        )
+
     def status(self) -> Status:
         """Return the full status, including each node's progress if this node is the leader."""
         return status_of(self._raft)

@@ -36,7 +36,8 @@ class Raft:
     ``messages`` are outgoing messages. `Ready` decides by message kind whether they may be sent
     before the log is synced to disk. ``responses`` acknowledge entries or grant votes, so they must
     wait until this node's state is durable. ``own_votes`` are the node's votes for itself, which
-    also count only once the state is durable.
+    also count only once the state is durable. ``open_election`` has the votes of the current term
+    if this node timed out as a candidate and is now a pre-candidate.
     """
 
     __slots__ = (
@@ -49,6 +50,7 @@ class Raft:
         "leader",
         "log",
         "messages",
+        "open_election",
         "own_votes",
         "pending_conf_index",
         "randomized_election_timeout",
@@ -83,6 +85,7 @@ class Raft:
         self.messages: list[Message] = []
         self.responses: list[Message] = []
         self.own_votes: list[Message] = []
+        self.open_election: dict[int, bool] | None = None
         self._recover(hard_state, config.applied)
         self.use_configuration(conf_state)
         self.become_follower(self.term, NO_NODE)
@@ -138,6 +141,8 @@ class Raft:
     def become_pre_candidate(self) -> None:
         """Become a pre-candidate, leaving the term and the vote unchanged (thesis, 9.6)."""
         assert self.role is not _LEADER
+        if self.role is _CANDIDATE:
+            self.open_election = self.tracker.votes
         self.tracker.votes = {}
         self.role, self.leader = _PRE_CANDIDATE, NO_NODE
 
@@ -154,7 +159,7 @@ class Raft:
         Entries of earlier terms are committed only by committing an entry of the leader's own term
         (paper, 5.4.2 and 8).
         """
-        assert self.role is _CANDIDATE
+        assert self.role is _CANDIDATE or self.open_election is not None
         self._reset(self.term)
         self.role, self.leader = _LEADER, self.id
         own_progress = self.tracker.own
@@ -173,7 +178,7 @@ class Raft:
         self.election_elapsed = self.heartbeat_elapsed = 0
         self.randomize_election_timeout()
         self.lead_transferee = NO_NODE
-        self.tracker.votes = {}
+        self.tracker.votes, self.open_election = {}, None
         last_index = self.log.last_index()
         for node, progress in self.tracker.progress.items():
             progress.reset(last_index if node == self.id else 0, last_index + 1)

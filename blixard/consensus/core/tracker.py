@@ -79,14 +79,15 @@ class Tracker:
 
     def vote_result(self) -> VoteResult:
         """Return the current result of the election."""
-        return self._tally(self.votes)
+        return self.tally(self.votes)
 
     def is_quorum_active(self) -> bool:
         """Return whether a quorum has responded since the last quorum check."""
-        return self._tally(self._activity(self.voter_ids)) is VoteResult.WON
+        return self.tally(self._activity(self.voter_ids)) is VoteResult.WON
 
     def _activity(self, nodes: Iterable[int]) -> dict[int, bool]:
         return {node: self.progress[node].recent_active for node in nodes}
 
-    def _tally(self, votes: dict[int, bool]) -> VoteResult:
+    def tally(self, votes: dict[int, bool]) -> VoteResult:
+        """Return the result of the given votes in the current configuration."""
         return joint_vote(self.conf_state.voters, self.conf_state.voters_outgoing, votes)

@@ -32,6 +32,8 @@ from blixard.consensus.core.messages import (
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.core.ready import Ready
 from blixard.consensus.raft.applier import Applier
+from blixard.consensus.raft.elections import ElectionBackoff, LeaderStall
+from blixard.consensus.raft.flush_times import FlushTimes
 from blixard.consensus.raft.forwarder import ProposalForwarder
 from blixard.consensus.raft.options import Options
 from blixard.consensus.raft.ports import LogPosition, Network
@@ -54,6 +56,7 @@ class Driver:
     """Drives the Raft core of a member. Must be used from a single event loop.
 
     :param log_worker: the thread that writes ``store``'s log.
+    :param successor: returns the voter to which a stalled leader yields, or 0.
     :param on_failure: called with a fatal error; must halt the driver.
     """
 
@@ -70,6 +73,8 @@ class Driver:
         reads: PendingReads,
         snapshotter: Snapshotter,
         retention: LogRetention,
+        flush_times: FlushTimes,
+        successor: Callable[[], int],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._core, self._store = core, store
@@ -78,6 +83,10 @@ class Driver:
         self._applier = applier
         self._proposals, self._reads = proposals, reads
         self._snapshotter = snapshotter
+        self._flush_times = flush_times
+        self._successor = successor
+        self._backoff = ElectionBackoff(options.election_ticks, core.term)
+        self._stall = LeaderStall(options.stall_seconds)
         self._on_failure = on_failure
         self._forwarder = ProposalForwarder(
             network, proposals, wake=self.wake, on_failure=on_failure
@@ -98,7 +107,7 @@ class Driver:
         self._pacer = current_pacer()
         self._wakeup = Wakeup()
         self._stopping = self._halted = False
-        self._busy_since = 0.0
+        self._busy_since: float | None = None
         self._leader_seen_at = self._now()
         # A hard state in which only the commit index changed is not saved at once. It is saved with
         # the next batch, or when the driver is idle.
@@ -219,8 +228,16 @@ class Driver:
         if self._halted:
             return
         self._schedule_tick()
+        core = self._core
         try:
-            self._core.tick()
+            if not self._backoff.skips_tick(
+                core.term,
+                has_leader=core.leader != NO_NODE,
+                is_flushing=self._flush_times.is_flushing,
+            ):
+                core.tick()
+            if self._busy_since is not None:
+                self._tick_while_busy(self._busy_since)
         except Exception as error:
             self._on_failure(error)
             return
@@ -236,6 +253,20 @@ class Driver:
         self._commit_save_due = self._unsaved_hard_state is not None
         self._wake_if_needed()
 
+    def _tick_while_busy(self, busy_since: float) -> None:
+        """Keep a slow disk of this member from delaying a change of leader."""
+        core, now = self._core, self._now()
+        if core.leader != self._last_status[0]:
+            self._notify_changes()
+        if core.role is not _LEADER or self.disk_full_error is not None:
+            return
+        if self._proposals.has_queued and now - busy_since > self._options.stall_seconds:
+            self._propose()  # shows whether the other voters can commit without this member
+        should_yield = self._stall.should_yield(busy_since, now, is_overtaken=core.is_overtaken)
+        if should_yield and not core.basic_status().lead_transferee and (to := self._successor()):
+            _log.warning("yielding_to_faster_voter", to=to, busy_seconds=round(now - busy_since, 1))
+            core.transfer_leader(to)
+
     # Main loop.
 
     async def _run(self) -> None:
@@ -249,6 +280,7 @@ class Driver:
             if core.has_ready():
                 self._busy_since = self._now()
                 await self._process_ready(core.ready())
+                self._busy_since = None
             elif self._snapshotter.is_due and self._applier.position.index:
                 self._snapshotter.start(self._applier.position)
             elif self._stopping and not (self._proposals.has_pending or self._reads.has_pending):
@@ -288,7 +320,7 @@ class Driver:
         committed = ready.committed_entries
         if ready.must_sync or ready.snapshot is not None:
             self._sender.send(ready.messages_before_sync)
-            saving = self._log_worker.run(self._save_call(ready))
+            saving = self._start_save(ready)
             # Committed entries that are already on disk can be applied during the write.
             durable_count = _count_before(committed, ready.entries)
             if durable_count:
@@ -353,9 +385,11 @@ class Driver:
         self._send_requests()
         self._reads.confirm(self._core.early_reads())
         self._reads.mark_applied(self._applier.applied.value)
-        # A leader that cannot write stops sending, so that another member gets elected.
-        stalled = self._now() - self._busy_since > self._options.stall_seconds
-        if self.disk_full_error is None and not stalled:
+        # A member that cannot write stops sending. A leader is then replaced, and a follower no
+        # longer makes the leader believe in a quorum that commits nothing.
+        since = self._busy_since
+        is_hung = since is not None and self._now() - since > self._options.hung_seconds
+        if self.disk_full_error is None and not is_hung:
             self._sender.send(self._core.early_messages())
 
     def _notify_changes(self) -> None:
@@ -373,14 +407,15 @@ class Driver:
 
     # Persistence.
 
-    def _save_call(self, ready: Ready) -> Callable[[], None]:
-        return partial(
+    def _start_save(self, ready: Ready) -> asyncio.Future[None]:
+        save = partial(
             self._store.save,
             ready.hard_state or self._unsaved_hard_state,
             ready.entries,
             must_sync=ready.must_sync,
             snapshot=ready.snapshot,
         )
+        return self._log_worker.run(self._flush_times.begin(save))
 
     async def _wait_durable(
         self, ready: Ready, saving: asyncio.Future[None], *, early: bool
@@ -393,6 +428,7 @@ class Driver:
             try:
                 await self._work_while_waiting(saving, early=early)
             except BlixardError as error:
+                self._flush_times.end()
                 if error.code is not Code.UNAVAILABLE:
                     raise
                 if (remaining := self._core.withdraw(ready)) is not None:
@@ -403,8 +439,9 @@ class Driver:
                 await self._wait_for_space(error)
                 if self._halted:
                     return None
-                saving = self._log_worker.run(self._save_call(ready))
+                saving = self._start_save(ready)
             else:
+                self._flush_times.end()
                 self.disk_full_error = self._unsaved_hard_state = None
                 return None if self._halted else ready
 
@@ -426,12 +463,16 @@ class Driver:
         if self._unsaved_hard_state is None:
             return
         save = partial(self._store.save, self._unsaved_hard_state, (), must_sync=False)
+        self._busy_since = self._now()
         try:
-            await self._log_worker.run(save)
+            # Even a write without a flush blocks on a saturated disk, or waits for a compaction.
+            await self._work_while_waiting(self._log_worker.run(save))
         except BlixardError as error:
             _log.warning("commit_index_not_saved", reason=str(error))
         else:
             self._unsaved_hard_state = None
+        finally:
+            self._busy_since = None
 
     async def _install_snapshot(self, snapshot: Snapshot) -> None:
         newest = self._store.newest_snapshot

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from functools import partial
 
 import structlog
 
+from blixard.aiokit.pacing import running_clock
 from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.consensus.agent.agent import Agent
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
@@ -14,6 +16,7 @@ from blixard.consensus.fatal import OnFatal, exit_process
 from blixard.consensus.phase import Phase, not_serving_error
 from blixard.consensus.ports import StateMachine
 from blixard.consensus.raft.applier import ApplyError
+from blixard.consensus.raft.flush_times import FlushTimes
 from blixard.consensus.raft.member import Member
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.consensus.raft.options import Options
@@ -48,6 +51,7 @@ class RaftEngine:
         options: Options = _DEFAULTS,
         on_fatal: OnFatal = exit_process,
         before_snapshot: Callable[[int], None] = lambda index: None,
+        on_flush: Callable[[float], None] = lambda seconds: None,
         worker: Callable[[str], Worker] = WorkerThread,
     ) -> None:
         """Create an engine that is not yet started.
@@ -62,6 +66,7 @@ class RaftEngine:
             that index. Must fsync any data derived from the entries, which cannot be replayed
             afterwards. Runs in a thread and may block. If it raises OSError, the log is not
             compacted.
+        :param on_flush: called with the duration of each flush of the log.
         :param worker: creates a worker thread with the given name.
         """
         self._machine = machine
@@ -72,6 +77,8 @@ class RaftEngine:
         self._options = options
         self._on_fatal = on_fatal
         self._before_snapshot = before_snapshot
+        self._on_flush = on_flush
+        self._flush_times: FlushTimes | None = None
         self._worker = worker
         self._phase = Phase.NEW
         self._applied = Watermark()
@@ -95,7 +102,9 @@ class RaftEngine:
         opening = self._workers[0].run(self._open_store)
         try:
             self._store = await asyncio.shield(opening)
-            node_class = Agent if self._store.identity.agent else Member
+            self._flush_times = FlushTimes(running_clock(), self._on_flush)
+            member_class = partial(Member, flush_times=self._flush_times)
+            node_class = Agent if self._store.identity.agent else member_class
             self._member = node_class(
                 self._store,
                 self._machine,
@@ -222,6 +231,11 @@ class RaftEngine:
         Empty while updates are arriving, and always empty on a Raft member.
         """
         return self._member.follow_error if isinstance(self._member, Agent) else ""
+
+    @property
+    def flush_seconds(self) -> float:
+        """The current duration of a flush of the log. 0 on an agent node, which does not flush."""
+        return self._flush_times.typical_seconds if self._flush_times else 0.0
 
     # `Membership`.
 

@@ -19,6 +19,7 @@ from blixard.consensus.core.node import RawNode
 from blixard.consensus.ports import StateMachine
 from blixard.consensus.raft.applier import Applier
 from blixard.consensus.raft.driver import Driver
+from blixard.consensus.raft.flush_times import FlushTimes
 from blixard.consensus.raft.inbound_snapshots import InboundSnapshots
 from blixard.consensus.raft.members import RaftMembership
 from blixard.consensus.raft.node_base import NodeBase
@@ -31,6 +32,9 @@ from blixard.consensus.raft.runtime import Store, Worker
 from blixard.consensus.raft.snapshotter import Snapshotter
 from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.model.errors import BlixardError
+
+FLUSHES_PER_TRANSFER = 3
+"""The successor flushes its last entries and its term, and then a voter flushes its vote."""
 
 _log = structlog.get_logger(__name__)
 
@@ -55,6 +59,7 @@ class Member(NodeBase):
         snapshot_worker: Worker,
         applied: Watermark,
         before_snapshot: Callable[[int], None],
+        flush_times: FlushTimes,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._store = store
@@ -90,6 +95,8 @@ class Member(NodeBase):
             reads=self._reads,
             snapshotter=self.snapshotter,
             retention=self._member_retention,
+            flush_times=flush_times,
+            successor=self._best_successor,
             on_failure=on_failure,
         )
         self.members = RaftMembership(
@@ -97,7 +104,10 @@ class Member(NodeBase):
             self._proposals,
             changes=self.driver.changes,
             wake=self.driver.wake,
-            transfer_seconds=2 * options.election_ticks * options.tick_seconds,
+            transfer_seconds=lambda: (
+                2 * options.election_ticks * options.tick_seconds
+                + min(FLUSHES_PER_TRANSFER * flush_times.typical_seconds, options.stall_seconds)
+            ),
         )
         self._inbound_snapshots = InboundSnapshots(store, snapshot_worker, on_failure=on_failure)
         self._publisher = UpdatePublisher(
@@ -190,6 +200,9 @@ class Member(NodeBase):
 
     def _wake(self) -> None:
         self.driver.wake()
+
+    def _best_successor(self) -> int:
+        return self.members.best_successor()
 
     def _compaction_limit(self, index: int) -> int:
         # Keep the entries that a node will need after the snapshot that it is being sent. Only the

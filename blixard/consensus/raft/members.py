@@ -23,7 +23,7 @@ class RaftMembership:
     """Implements `blixard.consensus.raft.membership.Membership` on top of a Raft core.
 
     :param changes: advances on each change of leader, term or configuration.
-    :param transfer_seconds: timeout for a leadership transfer.
+    :param transfer_seconds: returns the timeout for a leadership transfer.
     """
 
     core: RawNode
@@ -31,7 +31,7 @@ class RaftMembership:
     _: KW_ONLY
     changes: Watermark
     wake: Callable[[], None]
-    transfer_seconds: float
+    transfer_seconds: Callable[[], float]
 
     def status(self) -> RaftStatus:
         """Return the current status."""
@@ -94,7 +94,7 @@ class RaftMembership:
         self.core.transfer_leader(to)
         self.wake()
         try:
-            async with asyncio.timeout(self.transfer_seconds):
+            async with asyncio.timeout(self.transfer_seconds()):
                 async for status in self.watch_status():
                     if status.leader not in (0, before.node):
                         return

@@ -21,9 +21,12 @@ class Options:
     """How long a proposal or a read waits for a leader."""
 
     stall_seconds: float = 5.0
-    """How long a leader keeps sending messages while its disk or state machine is busy.
+    """How long a leader's disk or state machine may be busy before it yields to faster voters."""
 
-    A leader whose disk hangs for longer stops sending heartbeats, so another member is elected.
+    hung_seconds: float = 30.0
+    """How long a member keeps sending messages while its disk or state machine is busy.
+
+    A member whose disk hangs for longer falls silent, and so stops counting towards the quorum.
     """
 
     snapshot_entries: int = 10_000

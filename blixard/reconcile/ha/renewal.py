@@ -86,18 +86,23 @@ async def send_renewal(
         result = "direct"
         on_direct()
 
-    async def forward() -> None:
+    async def renew_through(member: str) -> None:
         nonlocal result
+        with suppress(BlixardError):
+            await ports.renew_through(member, renewal)
+            result = "forwarded"
+            on_forwarded()
+            forwarding.cancel()
+
+    async def forward() -> None:
         await asyncio.sleep(ports.renewal_seconds / 2)
-        # Ask one member after the other, so that one renewal rarely adds several log entries.
-        for member in ports.state().voters():
-            if member.name != ports.node and may_forward():
-                with suppress(BlixardError, TimeoutError):
-                    async with asyncio.timeout(ports.renewal_seconds / 2):
-                        await ports.renew_through(member.name, renewal)
-                    result = "forwarded"
-                    on_forwarded()
-                    return
+        # Ask one member after the other, so that one renewal rarely adds several log entries. An
+        # unanswered request stays open, because a commit on slow disks can take most of a lease.
+        async with asyncio.TaskGroup() as requests:
+            for member in ports.state().voters():
+                if member.name != ports.node and may_forward():
+                    request = requests.create_task(renew_through(member.name))
+                    await asyncio.wait([request], timeout=ports.renewal_seconds / 2)
 
     with suppress(TimeoutError):
         async with asyncio.timeout(ports.lease_seconds), asyncio.TaskGroup() as tasks:

@@ -24,6 +24,7 @@ def tolerate_load(patch: pytest.MonkeyPatch) -> None:
         tick_seconds=0.5,
         leader_wait_seconds=DEADLINE_SECONDS,
         stall_seconds=DEADLINE_SECONDS,
+        hung_seconds=DEADLINE_SECONDS,
     )
     patch.setattr(engines, "raft_options", SimpleNamespace(Options=options))
     patch.setattr(pool_service, "EXAMINE_SECONDS", DEADLINE_SECONDS)

@@ -26,6 +26,7 @@ from blixard.backups.store_io.tasks import (
     ReadChunks,
     WritePack,
 )
+from blixard.consensus.raft.flush_times import FlushTimes
 from blixard.fileio.descriptors import SharedDescriptor
 from blixard.hypervisor.host import locks
 from blixard.model.errors import BlixardError, Code
@@ -51,6 +52,8 @@ class Storage:
     ) -> None:
         self.full: list[str] = []
         self.hung: list[tuple[str, str]] = []
+        self.flush_seconds: dict[str, float] = {}
+        """By host: how long a flush of the Raft log takes."""
         self.store_seconds = 0.001
         """The longest time for which a backup store opens or changes a file."""
         self.on_store_rename: Callable[[Path], None] = lambda target: None
@@ -158,12 +161,16 @@ class _InlinePool(threads.CallThreads):
 
 
 class LogWorker:
-    """Implements the `Worker` that writes a node's Raft log."""
+    """Implements the `Worker` that writes a node's Raft log.
+
+    A call that does not flush takes no time, unless it waits for an earlier call.
+    """
 
     def __init__(self, storage: Storage, name: str) -> None:
         self._storage, self._loop = storage, running_loop()
         self._device = current_process().host, RAFT_LOG
-        self._waiting: deque[Callable[[], None]] = deque()
+        self._waiting: deque[tuple[Callable[[], None], bool]] = deque()
+        self._is_flushing = False
         self._is_closed = False
 
     def run(self, call: Callable[[], Any]) -> asyncio.Future[Any]:
@@ -171,7 +178,8 @@ class LogWorker:
         if self._is_closed:
             future.set_exception(BlixardError(Code.UNAVAILABLE, "this node is stopping"))
         else:
-            self._waiting.append(partial(run_into, future, call))
+            flushes = getattr(call, "__qualname__", "").startswith(FlushTimes.__name__)
+            self._waiting.append((partial(run_into, future, call), flushes))
             self._work()
         return future
 
@@ -182,5 +190,15 @@ class LogWorker:
         if self._device in self._storage.hung:
             self._loop.call_later(_POLL_SECONDS, self._work)
             return
-        while self._waiting:
-            self._waiting.popleft()()
+        while self._waiting and not self._is_flushing:
+            call, flushes = self._waiting.popleft()
+            if flushes and (seconds := self._storage.flush_seconds.get(self._device[0])):
+                self._is_flushing = True
+                self._loop.call_later(seconds, self._end_flush, call)
+            else:
+                call()
+
+    def _end_flush(self, call: Callable[[], None]) -> None:
+        self._is_flushing = False
+        call()
+        self._work()
