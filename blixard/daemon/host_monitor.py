@@ -71,6 +71,8 @@ class HostMonitor:
             is_incomplete=awaits_doctor or bool(self._node.not_ready_reason),
             internal_errors=self._node.metrics.internal_errors.recent_sources(),
             stalls=self._node.metrics.stalls.recent(),
+            slow_flush_ms=self._node.flush_reports.slow_flush_ms(),
+            log_disk=self._node.log_disk.describe(),
             failed_checks=self._doctor.failed or (),
             stores=tuple(self._stores.conditions.values()),
             browser_certificate_expires_at_ms=certificate.expires_at_ms,

@@ -16,8 +16,10 @@ from blixard.aiokit.supervision import ContainedError
 from blixard.config.settings import Settings
 from blixard.consensus.fatal import exit_process
 from blixard.consensus.ports import Consensus
+from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.ports import Network
 from blixard.daemon.cluster.engines import make_engine
+from blixard.daemon.cluster.log_disk import LogDisk, locate_log
 from blixard.daemon.cluster.registration import NodeRegistration
 from blixard.daemon.cluster.timekeeping import make_clocks, unix_ms
 from blixard.daemon.host.systemd import notify
@@ -28,6 +30,7 @@ from blixard.model.data_version import DataVersion
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.observability.metrics import Metrics
+from blixard.reconcile.cluster.flush_report_loop import FlushReportLoop
 from blixard.security.audit.trail import AuditTrail
 from blixard.security.node_identity import NodeIdentity
 from blixard.state.cluster import ClusterState
@@ -90,6 +93,15 @@ class Node:
             network,
             name_of=self._name_of,
             before_snapshot=self.audit.flush_through,
+            on_flush=self._record_flush,
+        )
+        self.log_disk = LogDisk()
+        self.flush_reports = FlushReportLoop(
+            settings.node.name,
+            self._flush_seconds,
+            state=lambda: self.state,
+            propose=self.propose,
+            on_failure=self.on_failure,
         )
         self.consensus: Consensus = MeteredConsensus(self.engine, self.metrics)
         self._log_incarnation = 0  # a copy, because a stopped engine has no identity
@@ -142,6 +154,13 @@ class Node:
         """Report what startup is waiting for."""
         self.not_ready_reason = reason
 
+    def _flush_seconds(self) -> float:
+        return self.engine.flush_seconds if isinstance(self.engine, RaftEngine) else 0.0
+
+    def _record_flush(self, seconds: float) -> None:
+        if self.log_disk.directory:
+            self.metrics.flush_seconds.labels(self.log_disk.device).observe(seconds)
+
     def _name_of(self, member_id: int) -> str:
         member = self.machine.state.member_by_id(member_id)
         return self.settings.node.name if member is None else member.name
@@ -154,6 +173,8 @@ class Node:
         self.not_ready_reason = "recovering the state"
         await in_thread(partial(open_audit_log, self.audit))
         await self.consensus.start()
+        if isinstance(self.engine, RaftEngine):
+            self.log_disk = await in_thread(partial(locate_log, self.data_dir / "raft"))
         self._log_incarnation = self.engine.identity.incarnation
         self._audit_writer.start()
 

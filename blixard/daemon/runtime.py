@@ -308,6 +308,7 @@ class NodeRuntime:
             peers.call_peer,
             node.clocks,
             settings,
+            flush_reports=node.flush_reports,
             bmc_ports=make_bmc_ports(node, peers.call_peer, secrets),
             evaluate_load=LoadEvaluator(self.node_ctx, self.pipeline.authorizer).evaluate,
             latest_load=self.node_ctx.latest_load,

@@ -99,6 +99,13 @@ class Metrics:
             "Log index at which this node last hashed its state for comparison, or 0.",
             registry=self.registry,
         )
+        self.flush_seconds = Histogram(
+            "blixard_consensus_flush_seconds",
+            "Time to write a batch of the Raft log and flush it to the device.",
+            ("device",),
+            buckets=(*_COMMIT_SECONDS, 5, 10),
+            registry=self.registry,
+        )
         self.commit_seconds = Histogram(
             "blixard_consensus_commit_seconds",
             "Time from a proposal to its durable commit.",

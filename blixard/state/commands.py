@@ -41,6 +41,7 @@ from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.host_shutdown import HOST_SHUTDOWN_LEVEL, ReportHostShutdown
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
+from blixard.model.replicated.log_disk import SLOW_LOG_DISK_LEVEL, ReportFlushTime
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
@@ -98,6 +99,7 @@ from blixard.state.nodes import (
     health,
     host_shutdown,
     incarnations,
+    log_disks,
     maintenance,
     members,
     nodes,
@@ -473,6 +475,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     ReportHostShutdown: CommandSpec(host_shutdown.report, "", level=HOST_SHUTDOWN_LEVEL),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
+    ReportFlushTime: CommandSpec(log_disks.report, "", level=SLOW_LOG_DISK_LEVEL),
     ReportHealth: CommandSpec(health.report, "", level=c.NODE_HEALTH_LEVEL),
     c.PutPlatform: CommandSpec(
         platforms.put,

@@ -20,6 +20,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no leader and cannot accept changes"
+      - alert: BlixardLogDiskSlow
+        expr: rate(blixard_consensus_flush_seconds_sum[5m]) / rate(blixard_consensus_flush_seconds_count[5m]) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A flush of the Raft log on {{ $labels.device }} of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
       - alert: BlixardStoreNearlyFull
         expr: blixard_store_free_bytes <= 0.1 * (blixard_store_free_bytes + blixard_store_used_bytes)
         for: 15m

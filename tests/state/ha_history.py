@@ -17,6 +17,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import NodeHealth, ReportHealth
+from blixard.model.replicated.log_disk import ReportFlushTime
 from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.machine_layout import ReportLayout
@@ -280,6 +281,8 @@ def _handovers(log: Log) -> None:
     for health in (NodeHealth(hypervisor="libvirtd does not respond"), NodeHealth(), full):
         log.accept(ReportHealth(health=health), "h1")
     log.refuse(ReportHealth(health=full), "w")
+    for member, flush_ms in (("h1", 1200), ("w", 4000), ("h1", 0)):
+        log.accept(ReportFlushTime(slow_flush_ms=flush_ms), member)
     first = begin()
     log.refuse(replace(first, expect_since_ms=0))
     log.accept(first)

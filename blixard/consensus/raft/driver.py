@@ -262,7 +262,12 @@ class Driver:
             return
         if self._proposals.has_queued and now - busy_since > self._options.stall_seconds:
             self._propose()  # shows whether the other voters can commit without this member
-        should_yield = self._stall.should_yield(busy_since, now, is_overtaken=core.is_overtaken)
+        should_yield = self._stall.should_yield(
+            busy_since,
+            now,
+            flush_seconds=self._flush_times.typical_seconds,
+            is_overtaken=core.is_overtaken,
+        )
         if should_yield and not core.basic_status().lead_transferee and (to := self._successor()):
             _log.warning("yielding_to_faster_voter", to=to, busy_seconds=round(now - busy_since, 1))
             core.transfer_leader(to)

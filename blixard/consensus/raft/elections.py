@@ -43,7 +43,8 @@ class LeaderStall:
     """Decides when a leader that is busy with one batch yields to faster voters.
 
     The other voters are faster if they commit entries without the leader in at most half the time.
-    Otherwise the next leader would be just as slow, and the election would only cost time.
+    Otherwise the next leader would be just as slow, and the election would only cost time. A disk
+    whose flushes are always slow gets a fifth of `stall_seconds`.
     """
 
     def __init__(self, stall_seconds: float) -> None:
@@ -51,9 +52,12 @@ class LeaderStall:
         self._busy_since = 0.0
         self._overtaken_after: float | None = None
 
-    def should_yield(self, busy_since: float, now: float, *, is_overtaken: bool) -> bool:
+    def should_yield(
+        self, busy_since: float, now: float, *, flush_seconds: float, is_overtaken: bool
+    ) -> bool:
         """Return whether to transfer leadership. Called on each tick while the leader is busy.
 
+        :param flush_seconds: the typical duration of this member's flushes.
         :param is_overtaken: whether an entry is committed that the leader has not yet flushed.
         """
         if busy_since != self._busy_since:
@@ -61,6 +65,7 @@ class LeaderStall:
         seconds = now - busy_since
         if is_overtaken and self._overtaken_after is None:
             self._overtaken_after = seconds
-        return self._overtaken_after is not None and seconds > max(
-            self._stall_seconds, 2 * self._overtaken_after
-        )
+        if self._overtaken_after is None or seconds <= 2 * self._overtaken_after:
+            return False
+        slow_seconds = self._stall_seconds / 5
+        return seconds > (slow_seconds if flush_seconds > slow_seconds else self._stall_seconds)

@@ -47,7 +47,7 @@ class FlushTimes:
 
     @property
     def typical_seconds(self) -> float:
-        """The median of the latest flushes, or the duration of a stalled flush if that is longer."""
+        """The median of the latest flushes, or the duration of a longer, stalled flush."""
         newest = self._latest[-1]
         if self._began_at is not None:
             newest = max(newest, (self._ended_at or self._now()) - self._began_at)

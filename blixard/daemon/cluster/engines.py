@@ -34,6 +34,7 @@ def make_engine(
     *,
     name_of: Callable[[int], str],
     before_snapshot: Callable[[int], None],
+    on_flush: Callable[[float], None] = lambda seconds: None,
 ) -> Engine:
     """Create the engine without starting it.
 
@@ -41,6 +42,7 @@ def make_engine(
     :param name_of: maps a member ID to the member's name.
     :param before_snapshot: called with a log index before a snapshot removes the entries up to that
         index. The callback must write the audit records of those entries to disk.
+    :param on_flush: called with the duration of each flush of the Raft log.
     """
     data_dir, snapshot_entries = (
         Path(settings.node.data_dir),
@@ -54,6 +56,7 @@ def make_engine(
             random=secrets.randbelow,
             name_of=name_of,
             options=raft_options.Options(snapshot_entries=snapshot_entries),
+            on_flush=on_flush,
             before_snapshot=before_snapshot,
         )
     # Imported late: the etcd modules are slow to import and the Raft engine does not need them.

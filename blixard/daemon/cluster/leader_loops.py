@@ -16,6 +16,8 @@ from blixard.model.errors import BlixardError
 from blixard.model.requests import HealthCheckRequest
 from blixard.reconcile.cluster.clock_report_loop import ClockReportLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.reconcile.cluster.flush_report_loop import FlushReportLoop
+from blixard.reconcile.cluster.leadership_transfer import LeadershipTransfer
 from blixard.reconcile.cluster.liveness_loop import LivenessLoop, LivenessPorts
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.drain.balancing_loop import BalancingLoop, LatestLoad
@@ -47,6 +49,7 @@ class LeaderLoops:
         clocks: Clocks,
         settings: Settings,
         *,
+        flush_reports: FlushReportLoop,
         bmc_ports: BmcPorts,
         evaluate_load: Callable[[], Awaitable[LoadEvaluation]],
         latest_load: LatestLoad,
@@ -66,12 +69,16 @@ class LeaderLoops:
             probe=is_reachable,
             propose=ports.propose,
         )
+        leadership = LeadershipTransfer(
+            state=ports.state, membership=ports.membership, clocks=clocks
+        )
         clock_loop = make_clock_loop(
             ports.node,
             clocks,
             state=ports.state,
             call_peer=call_peer,
             membership=ports.membership,
+            on_polled=leadership.transfer_if_better,
             on_failure=on_failure,
         )
         batch_ports = BatchPorts(
@@ -104,6 +111,7 @@ class LeaderLoops:
             BmcCheckLoop(bmc_ports, on_failure=on_failure),
             LivenessLoop(liveness_ports, on_failure=on_failure),
             clock_loop,
+            flush_reports,
             ClockReportLoop(
                 ports.node, clocks, state=ports.state, propose=ports.propose, on_failure=on_failure
             ),

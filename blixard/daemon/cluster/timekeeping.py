@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from blixard.config.settings import Settings
 from blixard.consensus.raft.membership import Membership
@@ -56,6 +56,7 @@ def make_clock_loop(
     state: Callable[[], ClusterState],
     call_peer: PeerCaller,
     membership: Membership,
+    on_polled: Callable[[], Awaitable[None]],
     on_failure: Callable[[BaseException], None],
 ) -> ClockLoop:
     """Create the loop that updates `clocks` by polling the other members."""
@@ -66,6 +67,11 @@ def make_clock_loop(
         return reply.now_ms
 
     ports = ClockPorts(
-        node=name, clocks=clocks, state=state, read_clock=read_clock, membership=membership
+        node=name,
+        clocks=clocks,
+        state=state,
+        read_clock=read_clock,
+        membership=membership,
+        on_polled=on_polled,
     )
     return ClockLoop(ports, on_failure=on_failure)

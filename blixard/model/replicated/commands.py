@@ -62,6 +62,7 @@ from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.levels import *
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
+from blixard.model.replicated.log_disk import ReportFlushTime
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
@@ -774,6 +775,7 @@ Body = (
     | ReportHostShutdown
     | CheckState
     | ReportHealth
+    | ReportFlushTime
     | BeginHandover
     | ConfirmHandover
     | CancelHandover

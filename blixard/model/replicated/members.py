@@ -59,6 +59,8 @@ class MemberRecord(Value, frozen=True):
     `witness` is set for a member that only votes. A witness has no hypervisor, no CA key and no key
     for secrets. The nodes table has no record of a witness, so no VM or replica can be placed
     there.
+
+    `slow_flush_ms` is the duration of a flush of the member's log, and is set only for a slow disk.
     """
 
     name: str
@@ -84,6 +86,7 @@ class MemberRecord(Value, frozen=True):
 
     paths: MemberPaths | UnsetType = UNSET
     standby_addresses: tuple[str, ...] | UnsetType = UNSET
+    slow_flush_ms: int | UnsetType = UNSET
 
     @property
     def addresses(self) -> tuple[str, ...]:

@@ -79,6 +79,7 @@ class NodeObservations(Value, frozen=True):
     """What a node knows about itself beyond the replicated state. A time is 0 if it is unknown.
 
     :param paths: the node's paths to the voters.
+    :param slow_flush_ms: the duration of a flush of the Raft log, or 0 unless `log_disk` is slow.
     :param hosted_relays: the URLs of the relays that run on the node's own host.
     :param damaged_backups: the number of damaged backups in each store that has any.
     :param misplaced_domains: the UUIDs of other nodes' VMs that have a domain on this node.
@@ -117,6 +118,8 @@ class NodeObservations(Value, frozen=True):
     vxlan_lost_mtus: dict[str, int] = {}
     disconnected_guests: dict[str, str] = {}
     stalls: tuple[LoopStall, ...] = ()
+    slow_flush_ms: int = 0
+    log_disk: str = ""
     trash: tuple[TrashEntry, ...] = ()
     reaches_probed_node: bool = False
 

@@ -1,4 +1,4 @@
-"""Polls the clocks of the other nodes. A leader whose clock is wrong transfers leadership.
+"""Polls the clocks of the other nodes.
 
 Agent nodes copy the log without being Raft members.
 """
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.consensus.raft.membership import Membership, RaftStatus
+from blixard.consensus.raft.membership import Membership
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_skew import Clocks
@@ -32,7 +32,8 @@ class ClockPorts:
     """The dependencies of `ClockLoop`.
 
     `read_clock` returns a node's clock in Unix milliseconds, or 0 if the node's version does not
-    report it. `read_clock` raises BlixardError if the node is unreachable.
+    report it. `read_clock` raises BlixardError if the node is unreachable. `on_polled` runs after
+    each poll, and transfers leadership if this node's clock is wrong.
     """
 
     node: str
@@ -40,6 +41,7 @@ class ClockPorts:
     state: Callable[[], ClusterState]
     read_clock: Callable[[MemberRecord], Awaitable[int]]
     membership: Membership
+    on_polled: Callable[[], Awaitable[None]]
 
 
 class ClockLoop:
@@ -81,7 +83,7 @@ class ClockLoop:
                     await self._wakeup.wait()
 
     async def _poll_clocks(self) -> None:
-        """Poll all voters and learners, and transfer leadership if this node's clock is wrong."""
+        """Poll all voters and learners."""
         ports, state = self._ports, self._ports.state()
         others = [
             member
@@ -99,34 +101,10 @@ class ClockLoop:
                 _log.error("clock skew detected on this host", why=skew_error)
             else:
                 _log.info("clock skew resolved on this host")
-        if skew_error:
-            await self._transfer_leadership(ports.membership.status())
+        await ports.on_polled()
 
     async def _poll_member(self, member: MemberRecord) -> None:
         clocks, began = self._ports.clocks, self._ports.clocks.monotonic()
         with suppress(BlixardError):
             if now_ms := await self._ports.read_clock(member):
                 clocks.record_reading(member.id, now_ms, (began + clocks.monotonic()) / 2)
-
-    async def _transfer_leadership(self, status: RaftStatus) -> None:
-        """Transfer leadership to a voter with a correct clock. Without such a voter, do nothing."""
-        if not status.is_leader:
-            return
-        # Skip the voters that run no VMs (witnesses), because such a voter would give up leadership
-        # again at once.
-        full_voters = {voter.id for voter in self._ports.state().voters() if voter.is_full_voter}
-        successors = [
-            (progress.matched, member_id)
-            for member_id, progress in self._ports.membership.member_progress().items()
-            if member_id != status.node
-            and member_id in full_voters
-            and member_id in status.configuration.voters
-            and progress.active
-            and self._ports.clocks.ahead_ms(member_id) is not None
-            and not self._ports.clocks.is_skewed(member_id)
-        ]
-        if successors:
-            _, successor = max(successors)
-            _log.warning("transferring leadership because of clock skew", to=successor)
-            with suppress(BlixardError):
-                await self._ports.membership.transfer_leadership(successor)

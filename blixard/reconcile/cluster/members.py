@@ -125,12 +125,16 @@ def witness_step(
     if leader is None or not leader.is_witness:
         return None
     successors = [
-        member.id
+        member
         for member in state.voters()
         if member.is_full_voter and member.id in status.configuration.voters
     ]
-    step = _leadership_transfer_step(successors, followers)
-    return step if isinstance(step, TransferLeadership) else None
+    # A leader with a slow disk could hand leadership back to the witness.
+    for members in ([member for member in successors if not member.slow_flush_ms], successors):
+        step = _leadership_transfer_step([member.id for member in members], followers)
+        if isinstance(step, TransferLeadership):
+            return step
+    return None
 
 
 def no_quorum_reason(voters: Collection[int], reachable: Collection[int]) -> str:

@@ -13,6 +13,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.network.usage import has_networks_of
 from blixard.state.nodes.links import describe_cut, largest_quorum
+from blixard.state.nodes.log_disks import slowest_needed_voter
 from blixard.state.pools.failover import as_replicas
 
 
@@ -84,6 +85,8 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
             f"while the host of node {node} is off, the loss of one more voter costs the quorum: "
             "no VM could fail over, so high availability protects no VM meanwhile"
         )
+    if slow := slowest_needed_voter(state, out_of_service):
+        yield f"while the host of node {node} is off, {slow.describe()}"
 
 
 def demotion_warnings(state: ClusterState, node: str) -> Iterator[str]:

@@ -15,6 +15,7 @@ from blixard.scheduler.ha.expiry import fencing_wait_ms
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.log_disks import slowest_needed_voter
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.fencing import mount_of
 from blixard.state.pools.locks import describe_lock_expiry, lock_expiry_seconds, shared_pools_of
@@ -23,6 +24,8 @@ START_SECONDS = 2
 """The time to promote a small replica, define the domain and start QEMU."""
 BLOCKLIST_SECONDS = 3
 """The time to add the old guest's Ceph clients to the blocklist, and to break their locks."""
+FLUSHES_PER_FAILOVER = 6
+"""The flushes of a failover: three commits in a row, each behind a flush in progress."""
 READ_BYTES_PER_SECOND = 200 << 20
 """The assumed rate at which a node verifies or copies a replica."""
 CHECKED_BYTES_PER_SECOND = 200 << 30
@@ -44,6 +47,21 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     """
     if not target or (lease := state.leases.get(vm.node)) is None:
         return FailoverTime()
+    estimate = _time_with_fast_log(state, vm, target, lease)
+    if (slow := slowest_needed_voter(state, [vm.node])) is None:
+        return estimate
+    reason = f"without node {vm.node}, {slow.describe()}"
+    if slow.is_critical:
+        reason += ", so the guests of other hosts can be fenced too"
+    return FailoverTime(
+        estimate.seconds + FLUSHES_PER_FAILOVER * slow.flush_ms // 1000,
+        "; ".join(filter(None, (estimate.delay_reason, reason))),
+    )
+
+
+def _time_with_fast_log(
+    state: ClusterState, vm: VmRecord, target: str, lease: LeaseRecord
+) -> FailoverTime:
     seconds = max(_waits_ms(lease, vm, target)) // 1000 + START_SECONDS
     if blocklisted_disks(state, vm):
         seconds += BLOCKLIST_SECONDS

@@ -9,6 +9,7 @@ from blixard.model.cluster import MemberState
 from blixard.model.ha import VOTERS_MIN
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems.facts import Facts
+from blixard.services.problems.log_disks import slow_members
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.services.problems.topology import VoterTopology
 
@@ -27,6 +28,9 @@ def no_quorum(facts: Facts) -> Iterator[Problem]:
         remedy = "check etcd with 'etcdctl endpoint health --cluster': see docs/operations/etcd.md"
     elif len(topology.reachable) >= topology.needed:
         remedy = "wait for the election. If no leader appears, read 'journalctl -u blixardd'"
+        if slow := slow_members(facts).keys() & set(topology.voters):
+            detail += f". The log disk of {join_names(slow)} is slow"
+            remedy = "reduce the load on the slow disks, or repair them"
     else:
         remedy = (
             "start the unreachable voters, or repair the network. They may have a quorum without "

@@ -30,6 +30,7 @@ from blixard.services.problems import (
     hosts,
     links,
     live_copies,
+    log_disks,
     lost_disks,
     maintenance,
     network_paths,
@@ -62,6 +63,7 @@ _LIVE_RULES: tuple[_Rule, ...] = (
     certificates.expiring,
     credentials.browser_certificates,
     hosts.internal_errors,
+    log_disks.slow_disks,
     stalls.stalled_daemons,
     hosts.failed_checks,
 )

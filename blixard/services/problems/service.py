@@ -148,6 +148,7 @@ def _lasting_part(observed: r.NodeObservations) -> r.NodeObservations:
         memory_used_bytes=0,
         internal_errors=(),
         stalls=(),
+        slow_flush_ms=0,
         vxlan_lost_mtus={},
     )
 

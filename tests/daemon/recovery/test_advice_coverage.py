@@ -42,6 +42,7 @@ WITHOUT_COMMANDS = {
     "image_damaged",
     "link_down",
     "link_drops_large_packets",
+    "log_disk_slow",
     "pool_space_low",
     "pool_unsafe_for_ha",
     "quorum_depends_on_relay",

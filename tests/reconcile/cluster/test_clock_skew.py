@@ -19,6 +19,7 @@ from blixard.reconcile.cluster.clock_skew import (
     Clocks,
     quorum_time_ms,
 )
+from blixard.reconcile.cluster.leadership_transfer import LeadershipTransfer
 from blixard.state.cluster import ClusterState
 from tests.support.memory_members import MemoryLog, MemoryMember
 
@@ -177,12 +178,17 @@ class Loops:
                 raise BlixardError(Code.UNAVAILABLE, "cannot be reached")
             return self.times.clock_ms(other.id)
 
+        membership, clocks = MemoryMember(self.log, member.id), self.clocks[member.id]
+        leadership = LeadershipTransfer(
+            state=lambda: self.log.state, membership=membership, clocks=clocks
+        )
         ports = ClockPorts(
             node=member.name,
-            clocks=self.clocks[member.id],
+            clocks=clocks,
             state=lambda: self.log.state,
             read_clock=read_clock,
-            membership=MemoryMember(self.log, member.id),
+            membership=membership,
+            on_polled=leadership.transfer_if_better,
         )
         return ClockLoop(ports, on_failure=self.defects.append)
 

@@ -25,6 +25,7 @@ ALERTS = {
     "BlixardHaVmWaiting": "ha_vm_down",
     "BlixardHaWouldNotSurvive": "quorum_at_risk ha_vm_unprotected",
     "BlixardImageDamaged": "image_damaged",
+    "BlixardLogDiskSlow": "log_disk_slow",
     "BlixardMigrationOverdue": "migration_waiting",
     "BlixardMoveFailed": "operation_failed",
     "BlixardNoLeader": "no_quorum",

@@ -286,6 +286,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9))]),
     ("node_memory_low", "node/n2", "top",
      [observe("n2", memory_used_bytes=96, memory_total_bytes=100)]),
+    ("log_disk_slow", "node/n2", "a disk of its own", [observe("n2", slow_flush_ms=1200)]),
     ("daemon_stalled", "node/n2", "support", [observe("n2", stalls=(LoopStall(cpu_ms=1500),))]),
     ("internal_error", "node/n2", "support", [observe("n2", internal_errors=("drills",))]),
     ("host_check_failed", "node/n2", "on n2: install",

@@ -128,6 +128,19 @@ tests:
       - {alertname: BlixardClockOff, eval_time: 2m}
   - interval: 1m
     input_series:
+      - {series: 'blixard_consensus_flush_seconds_sum{instance="n1", device="/dev/sda2"}', values: 0+32x60}
+      - {series: 'blixard_consensus_flush_seconds_count{instance="n1", device="/dev/sda2"}', values: 0+64x60}
+      - {series: 'blixard_consensus_flush_seconds_sum{instance="n2", device="/dev/sda2"}', values: 0+1x60}
+      - {series: 'blixard_consensus_flush_seconds_count{instance="n2", device="/dev/sda2"}', values: 0+64x60}
+    alert_rule_test:
+      - alertname: BlixardLogDiskSlow
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1, device: /dev/sda2}
+            exp_annotations: {summary: "A flush of the Raft log on /dev/sda2 of n1 takes 500ms"}
+      - {alertname: BlixardLogDiskSlow, eval_time: 2m}
+  - interval: 1m
+    input_series:
       - {series: 'blixard_node_vms{instance="n1", state="failed"}', values: 2x60}
       - {series: 'blixard_node_vms{instance="n1", state="running"}', values: 5x60}
     alert_rule_test:

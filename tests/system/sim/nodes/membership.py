@@ -9,6 +9,7 @@ from blixard.consensus.core.messages import ConfState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import VOTERS_MAX, EnrolmentRecord, MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
+from blixard.reconcile.cluster.leadership_transfer import LeadershipTransfer
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.state.cluster import ClusterState
 from tests.system.sim.nodes.clients import propose_command
@@ -51,11 +52,15 @@ def clock_loop(process: Process, on_failure: Callable[[BaseException], None]) ->
     async def read_clock(member: MemberRecord) -> int:
         return await process.endpoint.time_of(member.id)
 
+    leadership = LeadershipTransfer(
+        state=lambda: process.machine.state, membership=process.engine, clocks=process.clocks
+    )
     ports = ClockPorts(
         node=node_name(process.number),
         clocks=process.clocks,
         state=lambda: process.machine.state,
         read_clock=read_clock,
+        on_polled=leadership.transfer_if_better,
         membership=process.engine,
     )
     return ClockLoop(ports, on_failure=on_failure)

@@ -230,6 +230,19 @@ def hang_raft_log(actor: Actor) -> None:
         actor.keep_fault(*_OUTAGE_SECONDS)
 
 
+@step(0.1)
+def slow_down_raft_logs(actor: Actor) -> None:
+    """Slow down the flushes of one host or of all hosts. Other faults can strike meanwhile."""
+    flush_seconds = actor.world.storage.flush_seconds
+    require(not flush_seconds)
+    hosts = list(actor.world.hosts) if actor.chance(0.4) else [actor.host().name]
+    seconds = actor.pick((0.5, 1.2, 2.5) if len(hosts) > 1 else (1.2, 2.5, 6, 20))
+    actor.did(f"a flush of the log takes {seconds} s on {' and '.join(hosts)}")
+    flush_seconds.update(dict.fromkeys(hosts, seconds))
+    actor.keep_fault(10, 30, 65)
+    flush_seconds.clear()
+
+
 @step(0.25)
 def damage_chunk(actor: Actor) -> None:
     require(packs := actor.world.store_damage.read_packs())
