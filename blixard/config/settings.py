@@ -704,6 +704,14 @@ class Consensus(msgspec.Struct, frozen=True, kw_only=True):
             "log is stored in an existing etcd cluster."
         ),
     ] = "raft"
+    log_dir: Annotated[
+        str,
+        _meta(
+            "Existing directory on a separate disk for the Raft log. The daemon moves the log "
+            "when it starts. Empty: the log is in <data_dir>/raft. Not used with etcd.",
+            form="path?",
+        ),
+    ] = ""
     snapshot_every_entries: Annotated[
         int, _meta("Log entries between two snapshots.", unit="entries", ge=1, le=10_000_000)
     ] = 10000

@@ -17,9 +17,9 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import NodeHealth, ReportHealth
-from blixard.model.replicated.log_disk import ReportFlushTime
 from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
+from blixard.model.replicated.log_disk import ReportFlushTime
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.members import (
     EnrolmentRecord,

@@ -23,6 +23,7 @@ from blixard.consensus.storage.raft.layout import (
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import newest_snapshot
+from blixard.daemon.cluster.log_disk import place_log
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.state import codec
@@ -33,9 +34,10 @@ MEMBER_ID_MAX = 2**53 - 1
 _log = structlog.get_logger(__name__)
 
 
-def open_log(data_dir: Path) -> RaftStore:
+def open_log(data_dir: Path, log_dir: Path | None = None) -> RaftStore:
     """Open the log in a node's data directory, creating it on the first start. Blocking.
 
+    :param log_dir: the directory on another disk for the log's segments.
     :raises BlixardError: if the log cannot be opened; FAILED_PRECONDITION if the node has a
         cluster's certificates but no log.
     """
@@ -56,6 +58,7 @@ def open_log(data_dir: Path) -> RaftStore:
             identity = new_identity()
             create_for_bootstrap(directory, identity, ConfState(voters=(identity.node_id,)), ())
             _log.info("bootstrapped a new cluster", cluster=identity.cluster_id)
+    place_log(directory, log_dir)
     return RaftStore.open(directory)
 
 

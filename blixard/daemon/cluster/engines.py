@@ -52,7 +52,7 @@ def make_engine(
         return RaftEngine(
             machine,
             network,
-            open_store=partial(open_log, data_dir),
+            open_store=partial(open_log, data_dir, _optional_path(settings.consensus.log_dir)),
             random=secrets.randbelow,
             name_of=name_of,
             options=raft_options.Options(snapshot_entries=snapshot_entries),

@@ -32,7 +32,7 @@ def better_leader(
     """
     own = handicaps[status.node]._replace(slow_log_disk=False)
     candidates = [
-        (handicaps[voter.id], -followers[voter.id].matched, voter.id)
+        (handicaps[voter.id], -followers[voter.id].matched, -voter.id)
         for voter in state.voters()
         # A witness would give up leadership again at once.
         if voter.is_full_voter
@@ -42,4 +42,4 @@ def better_leader(
         and followers[voter.id].active
         and handicaps[voter.id] < own
     ]
-    return min(candidates)[-1] if candidates else 0
+    return -min(candidates)[-1] if candidates else 0

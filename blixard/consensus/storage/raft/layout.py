@@ -4,7 +4,7 @@
 
     lock                  locked by the process that has the directory open
     identity              the cluster and node IDs; marks the directory as a member's
-    entries/*.log         the Raft log
+    entries/*.log         the Raft log; ``entries`` can link to another disk (see `relocation`)
     states/*.snapshot     the snapshots
     incoming/             snapshots being received from the leader
 

@@ -31,6 +31,7 @@ from blixard.consensus.storage.raft.layout import (
 from blixard.consensus.storage.raft.log import RaftLog
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.record import Reset
+from blixard.consensus.storage.raft.relocation import finish_move
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, SnapshotRef
 from blixard.consensus.storage.raft.snapshot_receiver import (
     SnapshotOffer,
@@ -112,6 +113,7 @@ class RaftStore:
             check_identity(directory, identity[0], expected)
         with translate_write_errors(directory):
             remove_old_files(directory)
+            finish_move(directory)
         snapshots = SnapshotDirectory.open(directory / STATES)
         newest = snapshots.newest.meta
         discard_stale(directory / INCOMING, newest.index)
