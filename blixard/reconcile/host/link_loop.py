@@ -22,6 +22,8 @@ from blixard.state.liveness import unreachable_since
 from blixard.state.nodes.health import health_of
 
 ROUND_SECONDS = 5.0
+QUIET_ROUND_SECONDS = 20.0
+"""The interval on a node that does not vote and has no suspect. An idle agent does little else."""
 CALL_SECONDS = 1.5
 """How long a peer may take to answer after all probes of its addresses have failed."""
 INDIRECT_SECONDS = 4.0
@@ -60,7 +62,7 @@ class LinkLoop:
         history = LinkHistory(_recorded(ports.state(), ports.node))
         reported = dict(history.confirmed)
         while True:
-            next_round = now() + ROUND_SECONDS
+            began_at = now()
             results = await self._measure(ports.state(), history)
             history.record(results, ports.state().members)
             if history.confirmed != reported:
@@ -69,7 +71,9 @@ class LinkLoop:
                     tuple(fault for found in reported.values() for fault in found.faults),
                     tuple(peer for peer, found in reported.items() if found.is_cut),
                 )
-            await asyncio.sleep(next_round - now())
+            is_quiet = not (history.suspects or links.is_voter(ports.state(), ports.node))
+            interval = QUIET_ROUND_SECONDS if is_quiet else ROUND_SECONDS
+            await asyncio.sleep(began_at + interval - now())
 
     async def _measure(self, state: ClusterState, history: LinkHistory) -> dict[str, PeerLinks]:
         node, now = self._ports.node, asyncio.get_running_loop().time()

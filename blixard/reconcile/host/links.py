@@ -45,10 +45,14 @@ def links_to(state: ClusterState, node: str, peer: str) -> list[Link]:
     return links
 
 
+def is_voter(state: ClusterState, node: str) -> bool:
+    """Return whether the members table lists a node as a voter."""
+    return node in state.members and state.members[node].role is MemberRole.VOTER
+
+
 def constant_peers(state: ClusterState, node: str) -> set[str]:
     """Return the peers that a node probes in every round. The quorum depends on these links."""
-    member = state.members.get(node)
-    if member is None or member.role is not MemberRole.VOTER:
+    if not is_voter(state, node):
         return set()
     voters = (voter.name for voter in state.voters() if not unreachable_since(state, voter.name))
     return {*voters, *(name for name in state.leases if renews_through_peer(state, name))} - {node}

@@ -116,6 +116,8 @@ def plan_handovers(
         elif assignment.target:
             since_ms = plan.ready_since_ms[vm.uuid] = ready_since_ms.get(vm.uuid, now_ms)
             wait_ms = timings.next_node_ms if vm.current_attempt else timings.fault_grace_ms
+            if faults.network_fault(state, vm):  # One cable may carry the storage too.
+                wait_ms = min(wait_ms, timings.network_deadline_ms)
             if now_ms - since_ms >= wait_ms:
                 plan.commands.append(begin_command(state, vm, is_automatic=True))
         state = after_failover(state, assignment)

@@ -78,4 +78,6 @@ def timings_for_lease(lease_ms: int, **settings: int) -> HaTimings:
     """
     default = HaTimings()
     waits = {name: getattr(default, name) * lease_ms // DEFAULT_LEASE_MS for name in _SCALED}
+    # The grace period follows from the interval of the nodes' checks, and a migration needs time.
+    waits["network_deadline_ms"] = max(lease_ms, 3 * default.network_grace_ms // 2)
     return replace(default, **waits, **settings)

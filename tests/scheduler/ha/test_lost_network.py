@@ -91,6 +91,15 @@ def test_slow_migration_takes_no_longer_than_the_failover_of_a_dead_host(cluster
     assert [op.state for op in cluster.state.operations.values()] == [OperationState.CANCELLED]
 
 
+def test_pool_that_is_lost_with_the_network_does_not_lengthen_the_wait() -> None:
+    cluster = Lan()
+    cluster.add_pool_vm(nics=cluster.nics())
+    cluster.report_uplink("n1")
+    cluster.run(8)
+    cluster.report_pool("n1", "not mounted")
+    assert cluster.seconds_until_failover(limit=32)
+
+
 def test_failed_migration_is_not_repeated_at_once(cluster: Lan) -> None:
     cluster.report_uplink("n1")
     cluster.run(11)
