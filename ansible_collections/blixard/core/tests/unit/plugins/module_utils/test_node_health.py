@@ -59,6 +59,7 @@ def ids(before, after, scope="host", accepted=()):
         ("doctor/qemu", {"qemu": "fail"}),
         ("doctor", {"qemu": None}),
         ("clock_skew/node/n1", {"problems": problems("clock_skew", "node/n1")}),
+        ("link_down/node/n2", {"problems": problems("link_down", "node/n2", "n2")}),
         ("network_path_down/network/red", {"problems": problems("network_path_down", "network/red", "")}),
     ],
 )
