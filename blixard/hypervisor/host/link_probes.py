@@ -30,6 +30,7 @@ RESOLVE_SECONDS = 60.0
 _SMALL_BYTES = 80
 _ECHO_HEADER = struct.Struct("!BBHI")
 _PMTUDISC_DO = 2
+_RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # struct linger
 
 
 class _Family(NamedTuple):
@@ -177,6 +178,10 @@ def _answering_ports(endpoints: Mapping[str, _Endpoint]) -> set[str]:
             with suppress(OSError):  # The host lacks this IP version.
                 connection = stack.enter_context(socket.socket(endpoint.family))
                 connection.setblocking(False)
+                # The kernel then holds back the handshake's last packet, and sends a reset instead.
+                # Otherwise the peer's daemon would log a caller without a certificate.
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
+                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
                 if connection.connect_ex((endpoint.host, endpoint.port)) == errno.EINPROGRESS:
                     selector.register(connection, selectors.EVENT_WRITE, (address, connection))
         while selector.get_map() and (left := deadline - time.monotonic()) > 0:
@@ -184,6 +189,7 @@ def _answering_ports(endpoints: Mapping[str, _Endpoint]) -> set[str]:
                 address, connection = key.data
                 selector.unregister(connection)
                 error = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                connection.close()
                 if error in {0, errno.ECONNREFUSED}:
                     answering.add(address)
     return answering

@@ -18,6 +18,8 @@ class Handicaps(NamedTuple):
 
     clock_skew: bool = False
     slow_log_disk: bool = False
+    cut_voters: int = 0
+    cut_members: int = 0
 
 
 def better_leader(

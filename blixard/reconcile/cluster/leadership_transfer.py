@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.leadership import Handicaps, better_leader
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes.links import cut_peers, is_cut
 
 _log = structlog.get_logger(__name__)
 
@@ -48,6 +49,8 @@ class LeadershipTransfer:
                     bool(clocks.skew_error) if voter.id == own_id else clocks.is_skewed(voter.id)
                 ),
                 slow_log_disk=bool(voter.slow_flush_ms),
+                cut_voters=sum(is_cut(state, voter.name, other.name) for other in state.voters()),
+                cut_members=len(cut_peers(state, voter.name)),
             )
             for voter in state.voters()
             if voter.id == own_id or clocks.ahead_ms(voter.id) is not None

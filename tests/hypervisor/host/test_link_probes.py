@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -31,7 +33,8 @@ class Link:
             mac, port = f"52:54:00:00:00:0{number}", f"port{number}"
             hosts.append(net.add_guest(self.switch, "br0", f"10.9.0.{number}", mac, tap=port))
             run(hosts[-1], f"ip address add fd09::{number}/64 dev eth0 nodad")
-        self.near, self.address = hosts[0], {4: "10.9.0.2:7002", 6: "[fd09::2]:7002"}[version]
+        self.near, self.far = hosts
+        self.address = {4: "10.9.0.2:7002", 6: "[fd09::2]:7002"}[version]
         run(self.switch, "nft add table bridge t")
         run(self.switch, "nft add chain bridge t f { type filter hook forward priority 0 ; }")
 
@@ -67,6 +70,23 @@ def test_firewall_is_a_fault_only_if_it_closes_the_port(link: Link) -> None:
     assert link.probe() == UP
     link.drop("tcp dport 7002")
     assert (link.probe(), link.probe(checks_port=True)) == (UP, DOWN)
+
+
+def test_listener_does_not_see_the_check_of_its_port(link: Link) -> None:
+    with link.far.entered():
+        listener = socket.create_server(("", 7002), family=socket.AF_INET6, dualstack_ipv6=True)
+
+    def is_unnoticed() -> bool:
+        assert link.probe(checks_port=True) == UP
+        with suppress(BlockingIOError):
+            listener.accept()[0].close()
+            return False
+        return True
+
+    with listener:
+        listener.setblocking(False)
+        # The kernel completes the handshake if a busy machine delays the probe by 200 ms.
+        assert sum(is_unnoticed() for _ in range(5)) >= 3
 
 
 def test_loopback_is_no_link() -> None:
