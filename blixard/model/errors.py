@@ -53,6 +53,7 @@ class Reason(StrEnum):
     BEST_RECOVERY_POINT = "best_recovery_point"  # deleting a VM's best copy needs `data_lost`
     OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first
     VM_MIGRATING = "vm_migrating"  # the VM's migration must end first
+    VOLUME_MOVING = "volume_moving"  # repeat the request: a volume is moving to the VM's node
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
     EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first

@@ -12,6 +12,8 @@ from blixard.model.tenant import named
 
 MIB = 1024 * 1024
 SIZE_MIB_MAX = 64 * 1024 * 1024
+VOLUME_MOVES_LEVEL = 23
+"""Feature level from which a detached volume can move to another node."""
 
 
 class VolumeState(StrEnum):
@@ -37,7 +39,8 @@ class Volume(Value, frozen=True):
     resize completes. `attached_to` is the VM to which the volume is attached; after a detach, the
     field stays set until the guest releases the volume. `pool` is the requested storage pool, and
     `current_pool` holds the file; they differ until a move completes. `move_error` says why the
-    last attempt of that move failed.
+    last attempt of that move failed. `target_node` is the node to which a detached volume is
+    moving, and `move_error` also applies to that move.
 
     `lost` is true if the volume's data is missing from its storage.
     """
@@ -58,6 +61,7 @@ class Volume(Value, frozen=True):
     move_error: str = ""
     deletion_protection: bool = False
     lost: bool = False
+    target_node: str = ""
 
 
 class VolumeReport(Value, frozen=True):
@@ -72,11 +76,23 @@ class VolumeReport(Value, frozen=True):
     lost: bool | UnsetType = UNSET
 
 
+class VolumeMove(Value, frozen=True):
+    """A pending move of a volume's file between nodes. `error` is from the last attempt."""
+
+    source: str
+    target: str
+    error: str = ""
+
+
 class VolumeRecord(Value, frozen=True):
     """A volume in the replicated state; `revision` counts its changes by callers.
 
     `pool` is the requested storage pool, and `file_location` is where the file is. Both are UNSET
     for the data directory. `deletion_protection` is True or UNSET.
+
+    From VOLUME_MOVES_LEVEL on, `blank_in` is the cluster's incarnation in which the volume was
+    created empty, until a VM attaches the volume. `left_on` are the nodes that may have an obsolete
+    or unfinished copy of the file.
     """
 
     name: str
@@ -91,6 +107,9 @@ class VolumeRecord(Value, frozen=True):
     pool: str | UnsetType = UNSET
     file_location: DiskLocation | UnsetType = UNSET
     deletion_protection: bool | UnsetType = UNSET
+    blank_in: int | UnsetType = UNSET
+    move: VolumeMove | UnsetType = UNSET
+    left_on: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def location(self) -> DiskLocation:

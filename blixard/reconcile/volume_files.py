@@ -7,7 +7,9 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Backend, Disk
+from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.live_disks import has_overlay
 from blixard.model.errors import BlixardError, Code, Reason
@@ -78,6 +80,29 @@ class VolumeFiles:
             await self._serial.run(uuid, self._backend.remove_volume(str(file)))
         for name, image in images.items():
             await self._serial.run(uuid, retire_copy(self._backend, paths, name, str(image)))
+
+    async def install(
+        self, volume: VolumeRecord, received: Path, check: Callable[[], object]
+    ) -> None:
+        """Make a file that another node has sent this node's copy of the volume.
+
+        :param check: raises if the move is no longer pending. A guest of this node gets the volume
+            only through `ensure_exists`, which cannot run between the check and the rename.
+        """
+        path = self.path(volume)
+
+        def rename() -> None:
+            with file_errors(f"storing {path}"):
+                received.replace(path)
+                sync_directory(path.parent)
+
+        async def work() -> None:
+            data = guest_data.volume_copies(self._pools.paths, volume.uuid, [path])
+            await self._gate.admit(data, Cause.ORDERED)
+            check()
+            await in_thread(rename)
+
+        await self._serial.run(volume.uuid, work())
 
     async def _ensure_exists(self, volume: VolumeRecord) -> int:
         path = str(self.path(volume))

@@ -112,9 +112,9 @@ def deletion_fields(before: ClusterState, command: c.Command, body: object) -> t
 def resize_fields(
     before: ClusterState, command: c.Command, body: c.ChangeVolume
 ) -> tuple[str, ...]:
-    """Return the volume's new size, pool and deletion protection."""
+    """Return the volume's new size, pool, node and deletion protection."""
     pool = () if body.pool is UNSET else (f"pool={body.pool or DEFAULT_POOL}",)
-    fields = (f"size_mib={body.size_mib}", *pool)
+    fields = (f"size_mib={body.size_mib}", *pool, *([f"node={body.node}"] if body.node else []))
     if body.deletion_protection is not UNSET:
         fields += (f"deletion_protection={str(body.deletion_protection).lower()}",)
     return fields if command.level >= c.TELLING_LEVEL else ()

@@ -70,6 +70,7 @@ from blixard.model.standby import (
     ReportStandbys,
 )
 from blixard.model.verification import ReportVerification
+from blixard.model.volume import VOLUME_MOVES_LEVEL
 from blixard.state import (
     audit_descriptions,
     disk_moves,
@@ -127,6 +128,7 @@ from blixard.state.vm import (
     retention,
     snapshots,
     verification,
+    volume_moves,
     volumes,
 )
 from blixard.state.vm import lifecycle as vms
@@ -302,6 +304,14 @@ COMMANDS: Mapping[type, CommandSpec] = {
     c.ChangeVolume: CommandSpec(
         volumes.change, "volume/{0.name}", audit_descriptions.resize_fields
     ),
+    c.EndVolumeMove: CommandSpec(
+        volume_moves.end,
+        "volume/{0.name}",
+        volume_moves.audit_fields,
+        check_proposer=volumes.check_proposer,
+        level=VOLUME_MOVES_LEVEL,
+    ),
+    c.ForgetVolumeCopy: CommandSpec(volume_moves.forget_copy, "", level=VOLUME_MOVES_LEVEL),
     c.DeleteVolume: CommandSpec(
         volumes.delete, "volume/{0.name}", audit_descriptions.deletion_fields
     ),

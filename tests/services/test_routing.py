@@ -63,11 +63,11 @@ async def test_leader_places_a_vm_whichever_node_receives_the_call(both: Pair) -
     assert reply.vm.node == "n1", "n2 has no replica of the image"
     image = both.first.state.images["tiny:1"]
     await both.propose("n2", c.PutImage(image=changed(image, holders=("n2",))))
-    for number in (1, 2):  # n2 is emptier at first, and then as full as n1
+    for number, node in ((1, "n2"), (2, "n1")):  # n2 is emptier at first, and then as full as n1
         reply = await both.routers[number].unary(create(both, f"web{number}"))
         assert isinstance(reply, r.VmReply)
         assert reply.vm is not None
-        assert reply.vm.node == "n2", "each has the image now"
+        assert reply.vm.node == node, "each has the image now, and the called node wins no tie"
 
 
 @pytest.mark.parametrize(
@@ -105,14 +105,14 @@ async def test_leader_of_an_older_version_is_not_sent_unknown_methods_or_fields(
     assert (caught.value.field, older.calls) == (field, [])
 
 
-async def test_volume_is_created_on_the_node_that_received_the_call(both: Pair) -> None:
+async def test_node_of_a_new_volume_does_not_depend_on_the_called_node(both: Pair) -> None:
     for number in (1, 2):
         request = r.CreateVolumeRequest(name=f"data{number}", size_mib=1)
         call = both.first._call("VolumeService/CreateVolume", request)
         reply = await both.routers[number].unary(call)
         assert isinstance(reply, r.VolumeReply)
         assert reply.volume is not None
-        assert reply.volume.node == f"n{number}"
+        assert reply.volume.node == "n1"
 
 
 async def test_call_waits_for_a_leader(both: Pair) -> None:

@@ -96,7 +96,7 @@ from blixard.model.vm import (
     VmState,
     WaitCondition,
 )
-from blixard.model.volume import DeletionProtection, VolumeReport
+from blixard.model.volume import DeletionProtection, VolumeRecord, VolumeReport
 from blixard.reconcile.backup.backup_operation import backup_record
 from blixard.reconcile.backup.offsite_loop import OffsiteLoop
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
@@ -174,6 +174,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await cluster_networks(node)
     await security_groups(node)
     await clones_and_forwards(node)
+    await volume_moves(node)
     await migrations(node)
     await full_nodes(node)
     await groups(node)
@@ -504,6 +505,20 @@ async def addresses(node: InProcessNode) -> None:
     for name in ("here", "there"):
         await node.apply(name, state=DesiredState.ABSENT, force=True)
         await node.wait(name, WaitCondition.ABSENT)
+
+
+async def volume_moves(node: InProcessNode) -> None:
+    """Move a volume between two nodes that do not run."""
+    volume = VolumeRecord(name="moves", uuid="u-moves", node="n4", size_mib=1)
+    await node.propose(c.CreateVolume(volume=volume))
+    await node.propose(c.ChangeVolume("moves", 1, 1, node="n5"))
+    revision = node.state.volumes["moves"].revision
+    for result in ({"error": "full"}, {"moved": True}, {"moved": True}):
+        await node.propose(c.EndVolumeMove("moves", "u-moves", revision, **result), "n4")
+    await node.propose(c.ForgetVolumeCopy("moves", "u-moves", revision + 1), "n4")
+    assert (node.state.volumes["moves"].node, node.state.volumes["moves"].left_on) == ("n5", UNSET)
+    await node.propose(c.DeleteVolume("moves", revision + 1))
+    await node.propose(c.RemoveVolume("moves", "u-moves"), "n5")
 
 
 async def migrations(node: InProcessNode) -> None:

@@ -13,6 +13,7 @@ from blixard.cli.cluster.node import Name, Reason
 from blixard.cli.views.drain import StepReporter, format_still_running, plan_text
 from blixard.cli.views.follow import watch_operations
 from blixard.cli.views.operations import format_outcome
+from blixard.cli.vm.volume_moves import wait_for_departures
 from blixard.model.operation import Operation, Unmovable
 from blixard.model.requests import PlanReply, Returning
 
@@ -45,7 +46,7 @@ Detach = Annotated[
     typer.Option("--detach", help="Return immediately. The operation continues in the cluster."),
 ]
 AllVms = Annotated[
-    bool, typer.Option("--all", help="Include stopped VMs, for example before you remove the node.")
+    bool, typer.Option("--all", help="Include stopped VMs and detached volumes, to empty the node.")
 ]
 
 
@@ -104,6 +105,8 @@ async def drain(
     )
     nothing = f"no guest is running on {name}: the node {'would be' if dry_run else 'is'} cordoned"
     await show_and_follow(session, reply, nothing, dry_run=dry_run, detach=detach)
+    if all_vms and not (dry_run or detach):
+        await wait_for_departures(session, name)
 
 
 @command("node plan")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated, Any
 
 import typer
@@ -30,6 +31,7 @@ from blixard.cli.vm import cloud_init
 from blixard.cli.vm.dry_run import show_placement
 from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
+from blixard.cli.vm.volume_moves import after_volume_moves
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.hardware import BootDevice
 from blixard.model.pending_change import ChangeState
@@ -132,9 +134,15 @@ async def create(
     async def create_and_wait() -> Vm:
         with vm_spinner(session, f"creating {name}", name):
             given = vm_fields.explicit_default_fields(spec, mask)
-            created = await session.client.create_vm(
-                spec, power=power, tenant=tenant, on_node=node, given=given
+            call = partial(
+                session.client.create_vm,
+                spec,
+                power=power,
+                tenant=tenant,
+                on_node=node,
+                given=given,
             )
+            created = await after_volume_moves(call, wait_timeout)
             return await wait_for_vm(session, created, goal, wait, wait_timeout)
 
     try:
@@ -278,7 +286,8 @@ async def update(
         copies, copy_every, before.spec.protect
     ):
         spec = replace(spec, protect=replication)
-    vm = await session.client.update_vm(
+    call = partial(
+        session.client.update_vm,
         spec,
         update_mask=mask,
         new_tenant=tenant,
@@ -289,6 +298,7 @@ async def update(
         add_labels=mapping(add_label, "--add-label"),
         remove_labels=remove_label or (),
     )
+    vm = await after_volume_moves(call, wait_timeout)
     is_retry = _has_failed_change(before) and not _has_failed_change(vm)
     if wait:
         with vm_spinner(session, f"changing {name}", name):

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.base.completion import pool_names, volume_names
+from blixard.cli.base.completion import node_names, pool_names, volume_names
 from blixard.cli.base.options import Tenant, TenantFilter, command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
@@ -40,6 +40,12 @@ Pool = Annotated[
         autocompletion=pool_names,
     ),
 ]
+Node = Annotated[
+    str,
+    typer.Option(
+        "--node", metavar="NODE", help="Node of the detached volume.", autocompletion=node_names
+    ),
+]
 Protection = Annotated[
     bool,
     typer.Option(
@@ -65,15 +71,18 @@ async def create(
     tenant: Tenant = "",
     pool: Pool = "",
     deletion_protection: Protection = False,
+    node: Node = "",
 ) -> None:
     """Create an empty volume.
+
+    Without --node, the volume follows the first VM that attaches it.
 
     Examples:
         blixard volume create data --size 10GiB
     """
     with spinner(f"creating {name}", quiet=session.settings.quiet):
         volume = await session.client.create_volume(
-            name, size, tenant=tenant, pool=pool, deletion_protection=deletion_protection
+            name, size, tenant=tenant, pool=pool, deletion_protection=deletion_protection, node=node
         )
         volume = await _wait_applied(session, volume, wait, wait_timeout)
     session.show_result(volume, _format_status(volume))
@@ -128,30 +137,42 @@ async def resize(
 
 @command("volume move")
 async def move(
-    session: Session, name: Name, pool: Pool, wait: Wait = False, wait_timeout: Timeout = None
+    session: Session,
+    name: Name,
+    pool: Pool = "",
+    node: Node = "",
+    wait: Wait = False,
+    wait_timeout: Timeout = None,
 ) -> None:
-    """Move a volume to another storage pool.
+    """Move a volume to another storage pool or node.
 
-    The move continues in the background, even while a guest uses the volume. Use --wait to wait
-    until the move has finished.
+    The move continues in the background. Use --wait to wait until the move has finished. A volume
+    can change its pool while a guest uses it, but only a detached volume can change its node.
 
     Examples:
         blixard volume move data --pool nas
+        blixard volume move data --node node2 --wait
     """
+    if bool(pool) == bool(node):
+        raise typer.BadParameter("give either --pool or --node")
     # Look the volume up first, so that an unknown name fails with NOT_FOUND. `apply_volume` would
     # try to create the volume, and fail with a misleading error about the missing size.
     await session.client.volume(name)
-    reply = await session.client.apply_volume(name, pool=pool)
+    reply = await session.client.apply_volume(name, pool=pool, node=node)
+    if node and not reply.changed and reply.warnings:
+        raise BlixardError(Code.FAILED_PRECONDITION, reply.warnings[0], field="node")
     with spinner(f"moving {name}", quiet=session.settings.quiet):
         limit = effective_timeout(wait_timeout) if wait else 0
         volume = await session.client.volume(name, wait_seconds=limit, wait_for_move=wait)
     if volume.move_error:
         raise BlixardError(Code.FAILED_PRECONDITION, volume.message, reason=Reason.CHANGE_FAILED)
-    if volume.current_pool != volume.pool or (reply.changed and not wait):
+    if volume.current_pool != volume.pool or volume.target_node or (reply.changed and not wait):
         status = "is moving to"
     else:
-        status = "has moved to" if reply.changed else "already has the pool"
-    session.show_result(volume, f"{name} {status} {pool}")
+        status = (
+            "has moved to" if reply.changed else "already has the pool" if pool else "is already on"
+        )
+    session.show_result(volume, f"{name} {status} {pool or node}")
 
 
 @command("volume update")

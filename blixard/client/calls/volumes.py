@@ -20,8 +20,9 @@ class VolumeCalls(Calls):
         tenant: str = "",
         pool: str = "",
         deletion_protection: bool = False,
+        node: str = "",
     ) -> Volume:
-        """Create an empty volume.
+        """Create an empty volume. Without `node`, the volume follows its first VM.
 
         To wait until it is ready, call the method `volume` with `wait_seconds`.
         """
@@ -31,6 +32,7 @@ class VolumeCalls(Calls):
             tenant=tenant,
             pool=pool,
             deletion_protection=_PROTECTION[deletion_protection or None],
+            node=node,
         )
         return _volume_of(await self._unary(request, r.VolumeReply))
 
@@ -56,12 +58,14 @@ class VolumeCalls(Calls):
         tenant: str = "",
         pool: str = "",
         deletion_protection: bool | None = None,
+        node: str = "",
     ) -> r.ApplyVolumeReply:
         """Bring a volume to the declared state. `dry_run` only reports what would change.
 
         :param pool: the storage pool, or ``default`` for the node's data directory. Naming a
             different pool moves the volume, and '' leaves the volume where it is.
         :param deletion_protection: None leaves the protection unchanged.
+        :param node: the node of a new or detached volume. Naming another node moves the volume.
         """
         request = r.ApplyVolumeRequest(
             name=name,
@@ -71,6 +75,7 @@ class VolumeCalls(Calls):
             tenant=tenant,
             pool=pool,
             deletion_protection=_PROTECTION[deletion_protection],
+            node=node,
         )
         return await self._unary(request, r.ApplyVolumeReply)
 
@@ -79,7 +84,7 @@ class VolumeCalls(Calls):
     ) -> Volume:
         """Return a volume, waiting up to `wait_seconds` for its last change to finish.
 
-        :param wait_for_move: also wait until a move to another pool has finished or failed.
+        :param wait_for_move: also wait until a move to another pool or node has finished or failed.
         :raises BlixardError: NOT_FOUND; DEADLINE_EXCEEDED if the wait times out.
         """
         request = r.GetVolumeRequest(

@@ -53,6 +53,7 @@ from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.vm.retention_loop import RetentionLoop
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.reconcile.volumes.loop import VolumeLoop
+from blixard.reconcile.volumes.moves import VolumeMoves
 from blixard.replication.promotion import PromotionPolicy
 from blixard.replication.store import ReplicaStore
 from blixard.security.secretbox import SecretBox
@@ -134,9 +135,15 @@ class VmLoops:
             live_copies=self._live_copies,
         )
         fencing.watch_work(lambda uuid: ports.vm_locks.lock(uuid).locked())
+        volume_moves = VolumeMoves(
+            ports,
+            peers.replication_transport,
+            mib_per_second=limits.max_mib_per_second,
+            on_failure=on_failure,
+        )
         replication_ports = ReplicationPorts(
             vms=ports,
-            transport=peers.replication_transport,
+            transport=volume_moves,
             now_ms=node.clocks.now_ms,
             on_sent=node.metrics.replication.count_attempt,
             scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,
@@ -147,7 +154,7 @@ class VmLoops:
         self._descriptions = DescriptionLoop(
             ports.node, ports.state, ports.watch, ports.descriptions, on_failure=on_failure
         )
-        self._volumes = VolumeLoop(ports, on_failure=on_failure)
+        self._volumes = VolumeLoop(ports, volume_moves, on_failure=on_failure)
         self._vms = ReconcileLoop(ports, on_failure=on_failure)
         self._migrations = MigrationLoop(
             MigrationPorts(

@@ -324,7 +324,8 @@ class CreateVolume(Value, frozen=True, tag="create_volume"):
 class ChangeVolume(Value, frozen=True, tag="change_volume"):
     """Resizes a volume that is at `expect_revision`, and requests its move to `pool`, if set.
 
-    `deletion_protection` is UNSET for no change.
+    `deletion_protection` is UNSET for no change. `node` requests a move to that node, and the
+    volume's own node cancels a move.
     """
 
     name: str
@@ -332,6 +333,29 @@ class ChangeVolume(Value, frozen=True, tag="change_volume"):
     size_mib: int
     pool: str | UnsetType = UNSET
     deletion_protection: bool | UnsetType = UNSET
+    node: str | UnsetType = UNSET
+
+
+class EndVolumeMove(Value, frozen=True, tag="end_volume_move"):
+    """Reports the result of copying a volume, as it was at `expect_revision`, to another node.
+
+    Proposed by the volume's node. A move with an `error` stays pending. Without `moved` and
+    `error`, the move is given up.
+    """
+
+    name: str
+    uuid: str
+    expect_revision: int
+    moved: bool = False
+    error: str = ""
+
+
+class ForgetVolumeCopy(Value, frozen=True, tag="forget_volume_copy"):
+    """Reports that the proposer has no obsolete copy of a volume that is at `expect_revision`."""
+
+    name: str
+    uuid: str
+    expect_revision: int
 
 
 class DeleteVolume(Value, frozen=True, tag="delete_volume"):
@@ -728,6 +752,8 @@ Body = (
     | ReportVmSnapshot
     | CreateVolume
     | ChangeVolume
+    | EndVolumeMove
+    | ForgetVolumeCopy
     | DeleteVolume
     | RemoveVolume
     | ReportVolume

@@ -110,6 +110,9 @@ def older_form(data: bytes) -> bytes:
     never changed, even if its last entry looks like an empty field.
     """
     fields = _decode_fields(data)
+    # In the requests for volumes, `node` is newer. Other requests have always ended with it.
+    if data.endswith(b',"node":""}') and {"size_mib", "deletion_protection"} <= fields.keys():
+        del fields["node"]
     if set(fields) in _UNCHANGED_REQUESTS:
         return data
     if set(fields) == {"name", "role", "dry_run"}:  # most other requests have always sent dry_run

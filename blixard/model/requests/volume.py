@@ -12,6 +12,7 @@ class CreateVolumeRequest(Value, frozen=True):
     tenant: str = ""
     pool: str = ""
     deletion_protection: DeletionProtection | None = None
+    node: str = ""
 
 
 class ResizeVolumeRequest(Value, frozen=True):
@@ -26,7 +27,7 @@ class DeleteVolumeRequest(Value, frozen=True):
 
 
 class ApplyVolumeRequest(Value, frozen=True):
-    """`size_mib` 0 and an empty `pool` leave those values unchanged. `dry_run` changes nothing."""
+    """`size_mib` 0 and an empty `pool` or `node` change nothing, and neither does `dry_run`."""
 
     name: str = ""
     size_mib: int = 0
@@ -35,6 +36,7 @@ class ApplyVolumeRequest(Value, frozen=True):
     tenant: str = ""
     pool: str = ""
     deletion_protection: DeletionProtection | None = None
+    node: str = ""
 
 
 class ApplyVolumeReply(Value, frozen=True):
@@ -51,7 +53,7 @@ class ApplyVolumeReply(Value, frozen=True):
 class GetVolumeRequest(Value, frozen=True):
     """`wait_seconds` is how long to wait for the node to finish the volume's last change.
 
-    With `wait_for_move`, that includes a move to another pool.
+    With `wait_for_move`, that includes a move to another pool or node.
     """
 
     name: str = ""

@@ -6,6 +6,7 @@ An idle volume is checked when the daemon starts and whenever its revision chang
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 import structlog
@@ -15,15 +16,19 @@ from msgspec.structs import replace
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.replicated.commands import Body, RemoveVolume, ReportVolume
+from blixard.model.replicated.commands import Body, EndVolumeMove, RemoveVolume, ReportVolume
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.disk_moves import RETRY_SECONDS as MOVE_RETRY_SECONDS
 from blixard.reconcile.vm.disk_moves import WAIT_SECONDS, DiskMover, has_work
 from blixard.reconcile.vm.pool_files import remove_disk
+from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
+from blixard.reconcile.volumes.moves import VolumeMoves
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Resource
 from blixard.state.pools.disks import volume_disk
+from blixard.state.vm.volume_moves import pending_move
 
 _log = structlog.get_logger(__name__)
 
@@ -35,9 +40,14 @@ class VolumeLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes."""
 
     def __init__(
-        self, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]
+        self,
+        ports: ReconcilePorts,
+        moves: VolumeMoves,
+        *,
+        on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
+        self._moves = moves
         self._on_failure = on_failure
         self._workers: dict[str, _VolumeWorker] = {}
         self._task: asyncio.Task[None] | None = None
@@ -51,9 +61,10 @@ class VolumeLoop:
         await cancel_and_wait(self._task)
         await asyncio.gather(*(worker.close() for worker in self._workers.values()))
         self._workers.clear()
+        await self._moves.close()
 
     async def _watch_state(self) -> None:
-        revisions: dict[str, tuple[int, bool]] = {}
+        revisions: dict[str, tuple[object, ...]] = {}
         async for _ in self._ports.watch(lambda: (self._ports.state().volumes,)):
             volumes = self._ports.state().volumes
             local = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
@@ -62,19 +73,22 @@ class VolumeLoop:
                     self._wake_worker(volume)
             for uuid in revisions.keys() - local.keys():
                 await self._workers.pop(uuid).close()
+            for volume in volumes.values():
+                if volume.left_on:
+                    self._moves.clean_up(volume)
             revisions = {uuid: _version(volume) for uuid, volume in local.items()}
 
     def _wake_worker(self, volume: VolumeRecord) -> None:
         worker = self._workers.get(volume.uuid)
         if worker is None:
-            worker = _VolumeWorker(volume, self._ports, on_failure=self._on_failure)
+            worker = _VolumeWorker(volume, self._ports, self._moves, on_failure=self._on_failure)
             self._workers[volume.uuid] = worker
         worker.wakeup.set()
 
 
-def _version(volume: VolumeRecord) -> tuple[int, bool]:
+def _version(volume: VolumeRecord) -> tuple[object, ...]:
     """Return what wakes a worker. The attached VM's worker can report a loss or its end."""
-    return volume.revision, volume.report.lost is True
+    return volume.revision, volume.report.lost is True, volume.deleting and volume.left_on
 
 
 class _VolumeWorker:
@@ -84,11 +98,14 @@ class _VolumeWorker:
         self,
         volume: VolumeRecord,
         ports: ReconcilePorts,
+        moves: VolumeMoves,
         *,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._name, self._uuid = volume.name, volume.uuid
         self._ports = ports
+        self._moves = moves
+        self._retry_move_at = 0.0
         self.wakeup = asyncio.Event()
         self._mover = DiskMover(ports)
         self._task = spawn_restarting(
@@ -127,11 +144,51 @@ class _VolumeWorker:
             await ports.pools.require_own([disk])
         async with ports.pools.slots([disk]) or ports.slots:
             await self._reconcile(volume)
-        if volume.deleting or not has_work(disk):
+        if volume.deleting:
+            return WAIT_SECONDS if volume.left_on else None
+        if volume.move:
+            return await self._move_to_node(volume)
+        if not has_work(disk):
             return None
         # An attached volume is moved by its VM's worker. Check again later, because the volume may
         # be detached before that move.
         return await self._mover.advance([disk], None) if is_own_move else WAIT_SECONDS
+
+    async def _move_to_node(self, volume: VolumeRecord) -> float:
+        """Copy the volume to its target node. Return the seconds until the next round."""
+        end = EndVolumeMove(volume.name, volume.uuid, volume.revision)
+        if (move := pending_move(self._ports.state(), volume)) is None:
+            await self._propose(end)
+        elif not move.error or time.monotonic() >= self._retry_move_at:
+            try:
+                if await self._send_until_woken(volume, move.target):
+                    await self._propose(replace(end, moved=True))
+            except BlixardError as error:
+                _log.warning("failed to move a volume", volume=self._name, error=str(error))
+                delay = 0.0 if error.code in TRANSIENT_CODES else MOVE_RETRY_SECONDS
+                self._retry_move_at = time.monotonic() + delay
+                if error.message != move.error:
+                    await self._propose(replace(end, error=error.message))
+        return WAIT_SECONDS
+
+    async def _send_until_woken(self, volume: VolumeRecord, target: str) -> bool:
+        """Return False if the volume has changed, which makes the copy useless."""
+
+        async def try_send() -> BlixardError | None:
+            try:
+                await self._moves.send(volume, target)
+            except BlixardError as error:
+                return error
+            return None
+
+        async with asyncio.TaskGroup() as group:
+            send, woken = group.create_task(try_send()), group.create_task(self.wakeup.wait())
+            await asyncio.wait((send, woken), return_when=asyncio.FIRST_COMPLETED)
+            send.cancel()
+            woken.cancel()
+        if not send.cancelled() and (error := send.result()):
+            raise error
+        return not send.cancelled()
 
     async def _wait_for_wakeup(self, failures: int, seconds: float | None) -> None:
         if failures:
@@ -148,14 +205,16 @@ class _VolumeWorker:
         files = self._ports.volumes
         if volume.deleting:
             await remove_disk(self._ports, volume_disk(volume))
-            await self._propose(RemoveVolume(name=volume.name, uuid=volume.uuid))
+            # Without the record, the other nodes would not know that they may delete their copies.
+            if not any(node in self._ports.state().nodes for node in volume.left_on or ()):
+                await self._propose(RemoveVolume(name=volume.name, uuid=volume.uuid))
             return
         vm = self._ports.state().vm_by_volume(volume.name)
         is_reserved = volume.name in vm_activities.reserved([vm], Resource.VOLUME_FILE)
         # During a live copy, the guest can use the volume before its file exists.
         if is_reserved and vm is not None and (vm.recovering or not vm.live_copy):
             return  # The volume's revision changes when the activity has provided the file.
-        if volume.report.size_mib < volume.size_mib:
+        if volume.report.size_mib < volume.size_mib or volume.left_on:
             await self._ports.descriptions.before_volume_change(volume)
         size_mib = volume.size_mib if is_reserved else await files.ensure_exists(volume)
         if size_mib < volume.size_mib:

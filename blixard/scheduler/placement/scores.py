@@ -24,6 +24,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.placement import affinity, capacity
 from blixard.state.scope import ScopedState
+from blixard.state.vm.volume_moves import needs_copy
 
 IMAGE_FETCH_COST = 10
 """Cost of having to fetch an image. One unit of cost equals one percent of a node's memory."""
@@ -211,10 +212,12 @@ def _constraint_costs(
     state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]
 ) -> Iterator[tuple[str, int]]:
     """Yield the costs from volumes, cordons, affinity rules and labels."""
-    if not vm.node:  # volumes follow a migrating VM, but pin a new VM to their node
-        volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
+    if not vm.node:  # volumes follow a migrating VM, but draw a new VM to their data
+        volumes = filter(None, (state.volumes.get(disk.volume) for disk in vm.spec.disks))
         yield from (
-            (volume.node, -_HARD_CONSTRAINT_COST) for volume in volumes if volume is not None
+            (volume.move.target if volume.move else volume.node, -_HARD_CONSTRAINT_COST)
+            for volume in volumes
+            if needs_copy(state, volume)
         )
     yield from zip(state.cordons, repeat(_HARD_CONSTRAINT_COST))
     if vm.spec.placement == _UNCONSTRAINED:

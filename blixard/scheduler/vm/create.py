@@ -136,7 +136,14 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
                 f"image {image.key} is an ISO file: to install from it, create the VM without an "
                 "image, with this file as its CD-ROM and with a disk size",
             )
-    media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)
+    media = resolve_media(
+        state,
+        draft.spec,
+        None,
+        node=node_name,
+        tenant=desired.tenant,
+        may_move_volumes=desired.may_move_volumes,
+    )
     spec = media.spec
     node = state.nodes[node_name]
     spec_checks.check_memory_fits(node, spec)

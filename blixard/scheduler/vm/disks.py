@@ -15,14 +15,15 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
-from blixard.model.volume import DeletionProtection, VolumeRecord
+from blixard.model.volume import VOLUME_MOVES_LEVEL, DeletionProtection, VolumeRecord
 from blixard.scheduler.vm.ha_checks import check_volume_move
+from blixard.scheduler.vm.volume_moves import move_blocker, node_for_new_volume
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of_record
-from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import access_blocker, new_location
 from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.volumes import is_reachable_from
+from blixard.state.vm.volume_moves import pending_move
+from blixard.state.vm.volumes import is_attachable_at_once
 
 
 @dataclass(frozen=True)
@@ -43,15 +44,23 @@ class VolumePlan:
     before: VolumeRecord | None = None
     after: VolumeRecord | None = None
     actions: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def resolve_media(
-    state: ClusterState, spec: VmSpec, record: VmRecord | None, *, node: str, tenant: str
+    state: ClusterState,
+    spec: VmSpec,
+    record: VmRecord | None,
+    *,
+    node: str,
+    tenant: str,
+    may_move_volumes: bool = False,
 ) -> ResolvedMedia:
     """Resolve the disks and CD-ROMs of a spec for a VM on `node`.
 
     :param record: the existing VM, or None for a new VM.
     :param tenant: the VM's tenant.
+    :param may_move_volumes: accept a volume that must first be copied to `node`.
     :raises BlixardError: naming the disk or CD-ROM that the VM cannot have.
     """
     if record is not None:
@@ -73,13 +82,8 @@ def resolve_media(
             attached_vm = state.vm_by_volume(disk.volume)
             if attached_vm is None:
                 _check_not_lost(volume, f"{field}.volume")
-            _check_attachable(
-                state,
-                volume,
-                None if attached_vm is record else attached_vm,
-                node,
-                f"{field}.volume",
-            )
+            _check_free(volume, None if attached_vm is record else attached_vm, f"{field}.volume")
+            _check_node(state, volume, node, f"{field}.volume", may_move=may_move_volumes)
         disks.append(_with_volume_size(disk, volume, f"{field}.size_mib"))
     if disks:
         spec = replace(spec, disks=tuple(disks))
@@ -131,11 +135,12 @@ def plan_volume(
     node: str,
     pool: str = "",
     protection: DeletionProtection | None = None,
+    on_node: str = "",
 ) -> VolumePlan:
     """Plan the change that brings a volume to its desired state.
 
-    :param node: the preferred node for a new volume. Another node is chosen if this node cannot use
-        the pool.
+    :param node: the node that the client called.
+    :param on_node: the requested node; '' for no change, or for a new volume that follows its VM.
     :param pool: the requested storage pool; '' for no change.
     :raises BlixardError: if that is impossible; the error names the field.
     """
@@ -143,12 +148,24 @@ def plan_volume(
     if absent:
         return _plan_volume_deletion(volume)
     protects = protection is DeletionProtection.ENABLED
+    if on_node and on_node not in state.nodes:
+        known = ", ".join(sorted(state.nodes))
+        message = f"there is no node {on_node} (nodes: {known})"
+        raise BlixardError(Code.NOT_FOUND, message, field="node")
     if volume is None:
         if not size_mib:
             raise invalid("size_mib", f"missing: required because volume {name} does not exist yet")
         pool = stored_pool_name(pool)
-        created = _new_volume(state, name, size_mib, _node_with_pool(state, pool, node), pool)
-        created = replace(created, deletion_protection=protects or UNSET)
+        if on_node and (reason := access_blocker(state, [pool], on_node)):
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
+        follows_vm = state.level >= VOLUME_MOVES_LEVEL and not on_node
+        created = replace(
+            _new_volume(
+                state, name, size_mib, on_node or node_for_new_volume(state, pool, node), pool
+            ),
+            deletion_protection=protects or UNSET,
+            blank_in=state.incarnation if follows_vm else UNSET,
+        )
         return VolumePlan(c.CreateVolume(volume=created), None, created, ("create",))
     _check_not_deleting(volume, "name")
     after = replace(volume, size_mib=size_mib or volume.size_mib)
@@ -164,21 +181,33 @@ def plan_volume(
         after = replace(after, deletion_protection=protects or UNSET)
         body = replace(body, deletion_protection=protects)
         actions.append("protect" if protects else "unprotect")
-    return VolumePlan(body if actions else None, volume, after, tuple(actions))
+    plan = VolumePlan(body if actions else None, volume, after, tuple(actions))
+    return _plan_node_change(state, plan, body, on_node) if on_node else plan
 
 
-def _node_with_pool(state: ClusterState, pool: str, preferred: str) -> str:
-    """Return the first node that can use the pool, trying `preferred` first."""
-    nodes = sorted(state.nodes)
-    if preferred in state.nodes or not nodes:  # The client may have called a witness.
-        nodes.insert(0, preferred)
-    usable = (
-        node
-        for node in nodes
-        if not access_blocker(state, [pool], node)
-        and (node == preferred or not unreachable_reason(state, node))
-    )
-    return next(usable, nodes[0])
+def _plan_node_change(
+    state: ClusterState, plan: VolumePlan, body: c.ChangeVolume, node: str
+) -> VolumePlan:
+    """Add the move to `node` to the plan of an existing volume."""
+    volume, after = plan.before, plan.after
+    assert volume is not None
+    assert after is not None
+    move = pending_move(state, volume)
+    if node == (move.target if move else volume.node) and not (move and move.error):
+        return plan
+    if (vm := state.vm_by_volume(volume.name)) is not None:
+        warning = (
+            f"volume {volume.name} stays on node {vm.node}, because it is attached to VM "
+            f"{vm.name}: migrate the VM, or detach the volume"
+        )
+        return VolumePlan(plan.body, volume, after, plan.actions, (warning,))
+    if body.pool is not UNSET:
+        raise invalid("node", "cannot change together with the pool: change one after the other")
+    if node != volume.node and (reason := move_blocker(state, volume, node)):
+        message = f"volume {volume.name} cannot move to node {node}: {reason}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="node")
+    actions = (*plan.actions, f"move to node {node}")
+    return VolumePlan(replace(body, node=node), volume, replace(after, node=node), actions)
 
 
 def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:
@@ -208,16 +237,23 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
             )
 
 
-def _check_attachable(
-    state: ClusterState, volume: VolumeRecord, attached_vm: VmRecord | None, node: str, field: str
+def _check_node(
+    state: ClusterState, volume: VolumeRecord, node: str, field: str, *, may_move: bool
 ) -> None:
-    _check_not_deleting(volume, field)
-    if not is_reachable_from(state, volume, node):
+    if is_attachable_at_once(state, volume, node):
+        return
+    if (reason := move_blocker(state, volume, node)) or not may_move:
+        remedy = reason or f"run 'blixard volume move {volume.name} --node {node} --wait' first"
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"volume {volume.name} is on node {volume.node}, but the VM is on node {node}",
+            f"volume {volume.name} is on node {volume.node}, but the VM is on node {node}: "
+            f"{remedy}",
             field=field,
         )
+
+
+def _check_free(volume: VolumeRecord, attached_vm: VmRecord | None, field: str) -> None:
+    _check_not_deleting(volume, field)
     if attached_vm is not None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

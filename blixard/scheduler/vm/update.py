@@ -83,6 +83,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `layout`: the machine layout of a new VM whose guest has run before.
     - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
     - `selector`: labels for which an existing VM must not have other values.
+    - `may_move_volumes`: the caller first moves the volumes that `moves_before` returns.
     """
 
     spec: VmSpec
@@ -110,6 +111,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     selector: dict[str, str] = msgspec.field(default_factory=dict)
     backups_from: str = ""
     log_position: DataVersion = UNVERSIONED
+    may_move_volumes: bool = False
 
 
 @dataclass(frozen=True)
@@ -245,7 +247,14 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     merged = _merge_spec(state, record, desired)
     owner = record.owner
     new_owner = desired.new_tenant if desired.new_tenant != owner else ""
-    media = resolve_media(state, merged, record, node=record.node, tenant=new_owner or owner)
+    media = resolve_media(
+        state,
+        merged,
+        record,
+        node=record.node,
+        tenant=new_owner or owner,
+        may_move_volumes=desired.may_move_volumes,
+    )
     spec = media.spec
     changed = [] if spec == record.spec else differing(record.spec, spec)
     user_data_changed = (

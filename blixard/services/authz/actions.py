@@ -442,7 +442,7 @@ def _create_volume_actions(
 def _change_volume_actions(
     state: ClusterState, body: c.ChangeVolume, called: str
 ) -> Iterator[Action]:
-    """Yield the actions of a resize, or of a move to another pool.
+    """Yield the actions of a resize, or of a move to another pool or node.
 
     Only ApplyVolume moves a volume, so a permit for ResizeVolume is not enough for a move. A policy
     that protects a volume by forbidding ResizeVolume also prevents the move. The same holds for a
@@ -450,8 +450,10 @@ def _change_volume_actions(
     """
     resource = resource_of(state.volumes[body.name])
     yield Action("VolumeService/ResizeVolume", resource)
-    if body.pool is not UNSET or body.deletion_protection is not UNSET:
+    if body.pool is not UNSET or body.deletion_protection is not UNSET or body.node:
         yield Action("VolumeService/ApplyVolume", resource)
+    if body.node:
+        yield Action("VolumeService/CreateVolume", replace(resource, node=body.node), implied=True)
 
 
 def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], Iterator[Action]]:

@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
+import msgspec
 from msgspec import UNSET
 
 from blixard.aiokit.pacing import compute, compute_in_bulk, in_slices, paced
@@ -36,6 +37,7 @@ from blixard.services.migration.operations import forbidden_targets
 from blixard.services.usage.recent import gather_cluster_load
 from blixard.services.views import records as views
 from blixard.services.views.operations import operation_view
+from blixard.services.vm.volume_moves import evacuate
 from blixard.state.cluster import ClusterState
 from blixard.state.migration.drain import active_batch
 
@@ -104,7 +106,13 @@ async def drain_node(ctx: CallContext, request: r.DrainNodeRequest) -> r.PlanRep
     def select_vms(state: ClusterState, options: BatchOptions) -> Sequence[VmRecord]:
         return vms_to_drain(state, request.name, all_vms=request.all_vms)
 
-    return await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
+    reply = await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
+    if not request.all_vms:
+        return reply
+    moves, notes = await evacuate(ctx, request.name, is_dry_run=request.dry_run)
+    return msgspec.structs.replace(
+        reply, changed=reply.changed or moves, warnings=(*reply.warnings, *notes)
+    )
 
 
 async def return_vms(ctx: CallContext, request: r.ReturnVmsRequest) -> r.PlanReply:

@@ -39,6 +39,7 @@ from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import CLOUD_INIT_WAIT_LEVEL, VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
+from blixard.model.volume import VOLUME_MOVES_LEVEL
 from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.services.validation.security_groups import extended_fields
 from blixard.state.cluster import ClusterState
@@ -99,6 +100,8 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield "conditions", LIVE_CHANGES_LEVEL
     if isinstance(request, r.RestoreVmRequest | r.RestoreVmDiskRequest) and request.pool:
         yield "pool", c.POOL_RESTORES_LEVEL
+    if isinstance(request, r.CreateVolumeRequest | r.ApplyVolumeRequest) and request.node:
+        yield "node", VOLUME_MOVES_LEVEL
     if isinstance(request, r.RestoreVmRequest) and request.live:
         yield "live", LIVE_COPY_LEVEL
     if isinstance(request, r.ApplyVmRequest) and request.selector:

@@ -41,7 +41,7 @@ from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.pools import disks as pools
 from blixard.state.replication import split_brains
-from blixard.state.vm import crashes, detached_volumes, disk_damage, lost_disks
+from blixard.state.vm import crashes, detached_volumes, disk_damage, lost_disks, volume_moves
 from blixard.state.vm.firmware_state import (
     lost_firmware,
 )
@@ -339,26 +339,32 @@ def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
         size_mib=record.size_mib,
         seen_mib=record.report.size_mib,
         state=VolumeState.FAILED if damage else record.state,
-        message="; ".join(filter(None, (damage, record.report.message, move))),
+        message="; ".join(
+            filter(None, (damage, record.report.message, move, volume_moves.describe(record)))
+        ),
         attached_to="" if attached_vm is None else attached_vm.name,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
         tenant=record.owner,
         pool=record.pool or "",
         current_pool=record.location.pool,
-        move_error=pools.move_error(pools.volume_disk(record)),
+        move_error=record.move.error
+        if record.move
+        else pools.move_error(pools.volume_disk(record)),
+        target_node=record.move.target if record.move else "",
         deletion_protection=record.deletion_protection is True,
         lost=lost_disks.is_volume_lost(record, attached_vm),
     )
 
 
-def volume_yaml(record: VolumeRecord | None) -> str:
+def volume_yaml(record: VolumeRecord | None, *, with_node: bool = False) -> str:
     """Return a volume's declared state as YAML; '' if there is no volume."""
     if record is None:
         return ""
     pool = {"pool": record.pool} if record.pool else {}
     protection = {"deletion_protection": True} if record.deletion_protection else {}
-    return dump({"name": record.name, "size_mib": record.size_mib, **pool, **protection})
+    place = {"node": record.node} if with_node else {}
+    return dump({"name": record.name, "size_mib": record.size_mib, **place, **pool, **protection})
 
 
 def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> Node:

@@ -75,6 +75,7 @@ _NEW_VM = {**OWNER, **_SPEC, "power": NEW_POWER}
 _STOP = {**NAME, "timeout_seconds": seconds(STOP_SECONDS_MAX)}
 _SNAPSHOT = {**NAME, "snapshot": VM_NAME}
 _VOLUME = {"name": VM_NAME, "size_mib": VOLUME_SIZE}
+_VOLUME_PLACE = {"pool": optional(VM_NAME), "node": optional(VM_NAME)}
 # Only the first message of a stream names the VM.
 _FIRST_STREAM_ITEM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
 
@@ -278,14 +279,14 @@ RPCS = (
     Rpc(
         r.CreateVolumeRequest,
         _volumes.create_volume,
-        {**OWNER, **_VOLUME, "pool": optional(VM_NAME)},
+        {**OWNER, **_VOLUME, **_VOLUME_PLACE},
     ),
     Rpc(r.ResizeVolumeRequest, _volumes.resize_volume, _VOLUME),
     Rpc(r.DeleteVolumeRequest, _volumes.delete_volume, NAME),
     Rpc(
         r.ApplyVolumeRequest,
         _volumes.apply_volume,
-        {**OWNER, "name": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0), "pool": optional(VM_NAME)},
+        {**OWNER, "name": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0), **_VOLUME_PLACE},
         check=_check_apply_volume,
     ),
     Rpc(

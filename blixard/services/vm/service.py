@@ -17,6 +17,7 @@ from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmState
 from blixard.scheduler.plan import current_name, plan_vm
 from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields, name_in_use_error
+from blixard.scheduler.vm.volume_moves import moves_before
 from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
@@ -30,6 +31,7 @@ from blixard.services.importing.archive import import_vm
 from blixard.services.replication.last_copies import check_replication_change
 from blixard.services.views import records as views
 from blixard.services.vm.transfer_warnings import transfer_warnings
+from blixard.services.vm.volume_moves import commit_with_volumes, dry_run
 from blixard.services.vm.wait import wait_vm
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -59,7 +61,7 @@ class VmService:
             spec=request.spec,
             given=given_fields(request.spec, ()) | {"image", *request.given},
             state=DesiredState.STARTED if started else DesiredState.STOPPED,
-            preferred_node=ctx.call.entry_node or ctx.node_ctx.node,
+            may_move_volumes=True,
             on_node="" if request.on_node == ANY_NODE else request.on_node,
             home=request.on_node,
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
@@ -76,7 +78,7 @@ class VmService:
             warnings = planned.warnings
             return Decision(body=planned.body)
 
-        reply = _reply(ctx.node_ctx, await ctx.commit(decide), request.spec.name)
+        reply = _reply(ctx.node_ctx, await commit_with_volumes(ctx, decide), request.spec.name)
         return replace(reply, warnings=warnings)
 
     async def clone_vm(self, ctx: CallContext, request: r.CloneVmRequest) -> r.VmReply:
@@ -132,6 +134,7 @@ class VmService:
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
             home=request.home,
+            may_move_volumes=True,
         )
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
@@ -150,7 +153,7 @@ class VmService:
             clone_of=request.clone_of,
             from_snapshot=request.from_snapshot,
             new_name=request.new_name,
-            preferred_node=ctx.call.entry_node or ctx.node_ctx.node,
+            may_move_volumes=True,
             on_node="" if request.on_node == ANY_NODE else request.on_node,
             home=request.on_node,
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
@@ -169,7 +172,10 @@ class VmService:
         transfer = await transfer_warnings(ctx, desired)
         if request.dry_run:
             planned = plan_vm(node_ctx.state, desired)
-            after = ctx.dry_run(planned.body)
+            moves = moves_before(node_ctx.state, planned.body)
+            after = dry_run(ctx, planned.body, moves)
+            moving = (f"move volume {move.name} to node {move.node}" for move in moves)
+            planned = replace(planned, actions=(*moving, *planned.actions))
             record = node_ctx.state.vm(current_name(node_ctx.state, desired))
             reply = _apply_reply(
                 node_ctx, record, _build_memo(planned), changed=planned.body is not None
@@ -190,7 +196,7 @@ class VmService:
                 body=last_plan.body, memo=msgspec.msgpack.encode(_build_memo(last_plan))
             )
 
-        outcome = await ctx.commit(decide)
+        outcome = await commit_with_volumes(ctx, decide)
         if outcome is None:
             record = node_ctx.state.vm(current_name(node_ctx.state, desired))
             return _apply_reply(node_ctx, record, _build_memo(last_plan), changed=False)
@@ -254,7 +260,7 @@ class VmService:
             warnings = planned.warnings
             return Decision(body=planned.body)
 
-        outcome = await ctx.commit(decide)
+        outcome = await commit_with_volumes(ctx, decide)
         reply = _reply(ctx.node_ctx, outcome, desired.new_name or desired.spec.name)
         return replace(reply, warnings=warnings)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from blixard.model import requests as r
 from blixard.model.base import Value
@@ -25,6 +26,7 @@ class _ApplyMemo(Value, frozen=True):
     before: str
     after: str
     actions: tuple[str, ...]
+    warnings: tuple[str, ...] | UnsetType = UNSET
 
 
 class VolumeService:
@@ -51,6 +53,7 @@ class VolumeService:
                 size_mib=request.size_mib,
                 pool=request.pool,
                 protection=request.deletion_protection,
+                on_node=request.node,
             )
 
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
@@ -95,6 +98,7 @@ class VolumeService:
                 absent=request.absent,
                 pool=request.pool,
                 protection=request.deletion_protection,
+                on_node=request.node,
             )
 
         if request.dry_run:
@@ -168,7 +172,9 @@ def _is_settled(state: ClusterState, request: r.GetVolumeRequest) -> bool:
     if (volume := state.volumes.get(request.name)) is None:
         return True
     disk = volume_disk(volume)
-    is_moving = describe_move(disk) and not move_error(disk)
+    is_moving = (describe_move(disk) and not move_error(disk)) or (
+        volume.move and not volume.move.error
+    )
     return volume.settled and not (request.wait_for_move and is_moving)
 
 
@@ -186,11 +192,18 @@ def _plan(
     absent: bool = False,
     pool: str = "",
     protection: DeletionProtection | None = None,
+    on_node: str = "",
 ) -> VolumePlan:
-    """Plan a volume change. A new volume is placed on the node that the client called."""
     node = ctx.call.entry_node or ctx.node_ctx.node
     return plan_volume(
-        state, name, size_mib=size_mib, absent=absent, node=node, pool=pool, protection=protection
+        state,
+        name,
+        size_mib=size_mib,
+        absent=absent,
+        node=node,
+        pool=pool,
+        protection=protection,
+        on_node=on_node,
     )
 
 
@@ -200,10 +213,12 @@ def _volume_view(node_ctx: NodeContext, name: str) -> Volume | None:
 
 
 def _build_memo(plan: VolumePlan) -> _ApplyMemo:
+    moves = bool(plan.before and plan.after and plan.before.node != plan.after.node)
     return _ApplyMemo(
-        before=views.volume_yaml(plan.before),
-        after=views.volume_yaml(plan.after),
+        before=views.volume_yaml(plan.before, with_node=moves),
+        after=views.volume_yaml(plan.after, with_node=moves),
         actions=plan.actions,
+        warnings=plan.warnings or UNSET,
     )
 
 
@@ -215,5 +230,6 @@ def _apply_reply(
         before=memo.before,
         after=memo.after,
         actions=memo.actions,
+        warnings=memo.warnings or (),
         volume=_volume_view(node_ctx, name),
     )

@@ -77,7 +77,7 @@ def _without_pending_work(state: ClusterState) -> ClusterState:
 def volume_without_work(volume: VolumeRecord) -> VolumeRecord:
     """Return the volume without its pending move."""
     location = volume.file_location and _at_rest(volume.location)
-    return replace(volume, pool=volume.location.pool or UNSET, file_location=location)
+    return replace(volume, pool=volume.location.pool or UNSET, file_location=location, move=UNSET)
 
 
 def _at_rest(location: DiskLocation) -> DiskLocation:

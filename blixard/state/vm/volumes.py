@@ -21,7 +21,7 @@ from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, after_new_request
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import deletion_protection, permits
+from blixard.state.vm import deletion_protection, permits, volume_moves
 from blixard.state.vm.detached_volumes import without_reattached
 from blixard.state.vm.noted_requests import DELETION, volume_differences, with_requests
 
@@ -39,7 +39,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Rul
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> RuleResult:
-    """Change a volume's size, pool or deletion protection, unless it was changed concurrently."""
+    """Change a volume's size, pool, node or deletion protection, unless it has changed since."""
     volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
@@ -52,6 +52,11 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
             "shrink",
             field="size_mib",
         )
+    if volume.move and body.pool is not UNSET:
+        message = f"volume {volume.name} is moving to another node: wait until the move is complete"
+        raise Refused(Code.FAILED_PRECONDITION, message, field="pool")
+    if body.node is not UNSET:
+        state = _put(state, volume := volume_moves.with_move(state, volume, body.node))
     state = _with_change(state, volume, body, command.level)
     changed = volume_differences(volume, state.volumes[volume.name])
     return with_requests(state, volume.uuid, changed), volume.name
@@ -94,7 +99,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Rul
 
 
 def check_proposer(
-    state: ClusterState, command: c.Command, body: c.RemoveVolume | c.ReportVolume
+    state: ClusterState, command: c.Command, body: c.RemoveVolume | c.ReportVolume | c.EndVolumeMove
 ) -> None:
     """Check the proposer.
 
@@ -147,10 +152,14 @@ def attach_volumes(
         state = _insert(state, replace(volume, tenant=new.tenant), "spec.disks")
     for disk in new.spec.disks:
         volume = _require_attachable(state, disk.volume, new, state.vm_by_volume(disk.volume))
+        if volume.move or (volume.node != new.node and not volume.location.is_shared):
+            state = _put(state, volume := volume_moves.with_move(state, volume, new.node))
         # A volume on a shared pool is reassigned to the node of the VM that attaches the volume.
         if volume.node != new.node:
             volume = replace(volume, node=new.node, revision=volume.revision + 1)
             state = _put(state, volume)
+        if volume.blank_in is not UNSET:
+            state = _put(state, volume := replace(volume, blank_in=UNSET))
         if disk.size_mib < volume.size_mib:
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
@@ -165,18 +174,26 @@ def is_reachable_from(state: ClusterState, volume: VolumeRecord, node: str) -> b
     has no pending work on the file, such as a resize or a move.
     """
     if volume.node == node:
-        return True
+        return not volume.move
     location = volume.location
     is_idle = volume.settled and volume.report.state is VolumeState.READY
     is_idle = is_idle and location.target is None and location.pool == (volume.pool or "")
     return location.is_shared and is_idle and not access_blocker(state, [location.pool], node)
 
 
+def is_attachable_at_once(state: ClusterState, volume: VolumeRecord, node: str) -> bool:
+    """Like `is_reachable_from`, but `attach_volumes` also cancels moves and moves blank volumes."""
+    if volume.node == node or is_reachable_from(state, volume, node):
+        return True
+    is_recreated = volume_moves.is_blank(state, volume) and not volume.location.is_shared
+    return is_recreated and not volume_moves.move_blocker(state, volume, node)
+
+
 def _require_attachable(
     state: ClusterState, name: str, vm: VmRecord, attached_vm: VmRecord | None
 ) -> VolumeRecord:
     volume = state.volumes.get(name)
-    if volume is None or volume.deleting or not is_reachable_from(state, volume, vm.node):
+    if volume is None or volume.deleting or not is_attachable_at_once(state, volume, vm.node):
         raise Refused(Code.CONFLICT, f"volume {name} was changed concurrently", field="spec.disks")
     if attached_vm is None and volume.location.target is not None:
         message = f"volume {name} is moving to another pool: wait until the move is complete"
@@ -252,7 +269,7 @@ def _require_volume(state: ClusterState, name: str) -> VolumeRecord:
 
 
 def _require_same_volume(
-    state: ClusterState, body: c.RemoveVolume | c.ReportVolume
+    state: ClusterState, body: c.RemoveVolume | c.ReportVolume | c.EndVolumeMove
 ) -> VolumeRecord:
     """Return the volume that the command refers to, not a later volume with the same name."""
     volume = _require_volume(state, body.name)

@@ -30,6 +30,7 @@ NOT_VARIED = {
     "image.sha256 image.format",
     "needs hosts with devices, and prevents live migration": "vm.devices",
     "changes the owner of data, and no setting": "vm.backups_from",
+    "moves data, which later follows its VM, and changes no setting": "volume.node",
     "needs a Ceph cluster": "pool.driver pool.ceph_*",
     "is valid only together with the format pagerduty": "notification_target.routing_key",
     "must reach only the port that the test has reserved": "bmc.agent bmc.address bmc.port "

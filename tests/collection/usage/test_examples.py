@@ -1,4 +1,7 @@
-"""The examples of each module and of the lookup run as they are written, on three daemons."""
+"""The examples of each module and of the lookup run as they are written, on three daemons.
+
+The called node has neither the VMs nor the images.
+"""
 
 from __future__ import annotations
 
@@ -125,11 +128,10 @@ def create_prerequisites(task: Task, module: str, directory: Path) -> None:
 async def test_the_examples_run(
     file: Path, cluster: Cluster, play: Play, vendor: str, tmp_path: Path
 ) -> None:
-    endpoint = cluster.endpoints["node1"]
-    await asyncio.to_thread(
-        create_prerequisites, partial(result_of, endpoint=endpoint), file.stem, tmp_path
-    )
-    cluster.backend("node1").foreign_domains.append(
+    endpoint = cluster.endpoints["node3"]
+    task = partial(result_of, endpoint=cluster.endpoints["node1"])
+    await asyncio.to_thread(create_prerequisites, task, file.stem, tmp_path)
+    cluster.backend("node3").foreign_domains.append(
         ForeignDomain(name="old", vcpus=1, memory_mib=64, disk_path=f"{tmp_path}/debian-13.1.qcow2")
     )
     text = re.sub(r"https://\S+SUMS", SHA256, examples(file))  # checksum lists require https

@@ -30,7 +30,8 @@ async def test_agent_runs_vms_and_survives_the_loss_of_each_voter(tmp_path: Path
     with scratch_directory() as root:
         async with Cluster(root, agents=1) as cluster, AsyncClient(cluster.endpoint("a1")) as agent:
             await agent.upload_image(disk, "disk", "1")
-            await agent.create_vm(VmSpec(name="web1", image="disk:1"), power=Power.RUNNING)
+            spec = VmSpec(name="web1", image="disk:1")
+            await agent.create_vm(spec, power=Power.RUNNING, on_node="a1")
             async with AsyncClient(cluster.endpoint("n2")) as other:
                 # A request to another node is carried out on the agent.
                 await other.wait_vm("web1", [WaitCondition.RUNNING])

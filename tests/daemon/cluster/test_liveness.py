@@ -48,7 +48,8 @@ async def test_vms_of_a_dead_host_are_unknown_and_requests_report_why(tmp_path: 
         async with Cluster(root, prelude=FAST_FAILURE_DETECTION) as cluster:
             async with AsyncClient(cluster.endpoint("n3")) as client:
                 await client.upload_image(disk, "disk", "1")
-                await client.create_vm(VmSpec(name="web1", image="disk:1"), power=Power.RUNNING)
+                spec = VmSpec(name="web1", image="disk:1")
+                await client.create_vm(spec, power=Power.RUNNING, on_node="n3")
                 await client.wait_vm("web1", [WaitCondition.RUNNING])
             await cluster.kill("n3")
             async with AsyncClient(cluster.endpoint("n1"), retry=NEVER) as client:

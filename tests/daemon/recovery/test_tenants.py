@@ -131,7 +131,7 @@ async def test_a_plan_runs_to_its_end_while_a_node_is_down(cluster: OperatedClus
     small = f"--image own:1 --memory 64MiB --disk 2MiB {TEAM}"
     await cluster.run(f"vm create far --node node2 --volume data,size=1MiB {small}")
     await cluster.run(f"vm create near --node node1 {small}")
-    await cluster.run(f"volume create spare --size 1MiB {TEAM}", node="node2")
+    await cluster.run(f"volume create spare --size 1MiB --node node2 {TEAM}")
     await cluster.run(f"network create back --subnet 10.20.0.0/24 {TEAM}")
     await cluster.run("vm backup create far")
     await cluster.replicate("near")

@@ -81,7 +81,7 @@ EXEMPT = {
     """,
     "asks the gate in another function, or while holding the lock": """
         reconcile/images/replicas:_try_claim services/images/orphan_sweep:_remove
-        replication/receiving:receive
+        reconcile/volume_files:install replication/receiving:receive
     """,
     "removes only the unfinished output of its own operation": """
         hypervisor/disks/copy:_begin,discard hypervisor/disks/pending:close
@@ -90,7 +90,7 @@ EXEMPT = {
         hypervisor/libvirt/live_copy_calls:_prepare_target
         hypervisor/libvirt/snapshots/calls:_discard hypervisor/storage/rbd_bases:upload
         hypervisor/fake/content:truncate_torn_record,truncate_after_empty_record
-        replication/pieces:add
+        reconcile/volumes/moves:_remove_draft replication/pieces:add
         services/backup/restore_files:_download_image,write_root_as_volume
         services/backup/restore_image:restore_image
         services/importing/extra_disks:_remove_files services/importing/spool:_write

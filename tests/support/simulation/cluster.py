@@ -35,7 +35,7 @@ from tests.support.simulation.network import Network
 from tests.support.simulation.peers import ClientConnection, Listeners, Peers
 from tests.support.simulation.storage import LogWorker, Storage
 from tests.support.simulation.system import System
-from tests.support.simulation.transfers import NbdServer
+from tests.support.simulation.transfers import NbdServer, receive_file, send_file
 
 
 class SimulatedCluster(OperatedCluster):
@@ -136,6 +136,8 @@ class SimulatedCluster(OperatedCluster):
             "daemon.host.facts.host_names": lambda: ("localhost",),
             "daemon.host.facts.is_shutting_down": lambda: host().is_shutting_down,
             "cli.base.preload.aiohttp": lambda: None,
+            "hypervisor.disks.socket_work.receive_file": receive_file,
+            "hypervisor.disks.socket_work.send_file": send_file,
             "hypervisor.fake.guard.SimulatedGuard": lambda *_: host().guard,
             "hypervisor.fake.migration._targets_by_socket": {},
             "reconcile.live_copy.session.NbdServer": NbdServer,

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING
 
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.images.ports import FetchOrder, StreamOrder
+from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 from blixard.reconcile.replication.ports import AdmitCallback
 from tests.support.simulation.network import Socket, not_sent
@@ -17,6 +20,7 @@ if TYPE_CHECKING:
     from tests.support.simulation.peers import Peers
 
 IMAGE_TRANSFER_SECONDS = 0.2
+FILE_TRANSFER_SECONDS = 2.0
 
 
 class ReplicationTransport:
@@ -43,6 +47,49 @@ class ReplicationTransport:
         with own_end:
             await self._network.call(peer.process, accept)
             yield own_end
+
+
+async def send_file(sock: Socket, path: Path, bytes_per_second: int) -> None:
+    """Replaces the function of `socket_work`, which needs a real socket."""
+    with file_errors(f"reading {path}"):
+        content = path.read_bytes()
+    await asyncio.sleep(FILE_TRANSFER_SECONDS)
+    await _send_message(sock, content)
+    if problem := await _receive_message(sock):
+        code, _, message = problem.decode().partition(" ")
+        raise BlixardError(Code(code), message)
+
+
+async def receive_file(sock: Socket, path: Path, accept: Callable[[], Awaitable[None]]) -> None:
+    """The counterpart of `send_file`."""
+    try:
+        content = await _receive_message(sock)
+        with file_errors(f"writing {path}"):
+            write_private(path, content)
+        await accept()
+    except BlixardError as error:
+        await _send_message(sock, f"{error.code.value} {error.message}".encode())
+    else:
+        await _send_message(sock, b"")
+
+
+async def _send_message(sock: Socket, message: bytes) -> None:
+    try:
+        await sock.send_all(len(message).to_bytes(8, "big") + message)
+    except OSError as error:
+        raise not_sent("the other node") from error
+
+
+async def _receive_message(sock: Socket) -> bytes:
+    async def read(count: int) -> bytes:
+        data, done = bytearray(count), 0
+        while done < count:
+            if not (received := await sock.receive_into(memoryview(data)[done:])):
+                raise not_sent("the other node")
+            done += received
+        return bytes(data)
+
+    return await read(int.from_bytes(await read(8), "big"))
 
 
 class ImageTransfers:

@@ -143,9 +143,9 @@ class _SharedCluster:
         }
         disk = root / "disk.raw"
         disk.write_bytes(b"\x55" * MIB)
-        # VMs are placed on the node that has the image
         await clients[TARGET].upload_image(disk, "disk", "1")
-        await clients[TARGET].create_vm(VmSpec(name=VM, image="disk:1"), power=Power.RUNNING)
+        spec = VmSpec(name=VM, image="disk:1")
+        await clients[TARGET].create_vm(spec, power=Power.RUNNING, on_node=TARGET)
         await clients[TARGET].wait_vm(VM, [WaitCondition.RUNNING])
         return DualCluster(root, counters, cluster, clients)
 

@@ -14,7 +14,8 @@ import structlog
 
 from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.disks import offline_stream
-from blixard.hypervisor.libvirt.migration.offline_transfer import connect_to_target, run_socket_work
+from blixard.hypervisor.disks.socket_work import run_socket_work
+from blixard.hypervisor.libvirt.migration.offline_transfer import connect_to_target
 from blixard.model.errors import BlixardError, Code
 
 _BOOT_MARKER = "-boot-"

@@ -6,22 +6,17 @@ import asyncio
 import os
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
-from blixard.aiokit.call_threads import CallThreads
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.disks import offline_stream
+from blixard.hypervisor.disks.socket_work import run_socket_work
 from blixard.hypervisor.host.files import translate_os_error
-from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError, Code
-
-T = TypeVar("T")
 
 _log = structlog.get_logger(__name__)
 
@@ -173,20 +168,6 @@ class OfflineReceiver:
             if problem is not None:
                 _log.warning("failed to receive a migrating domain: %s", problem)
         return manifest
-
-
-async def run_socket_work(work: Callable[[], T], sock: socket.socket) -> T:
-    """Run blocking socket work in a thread. Cancellation shuts the socket down."""
-    threads = CallThreads("vm-files", 1)
-    future = asyncio.wrap_future(threads.submit(work))
-    threads.stop()
-    try:
-        return await asyncio.shield(future)
-    except asyncio.CancelledError:
-        with suppress(OSError):
-            sock.shutdown(socket.SHUT_RDWR)
-        await run_uninterrupted(asyncio.wait({future}))
-        raise
 
 
 async def connect_to_target(path: str) -> socket.socket:

@@ -16,6 +16,7 @@ from ansible_collections.blixard.core.plugins.module_utils._operation import (
     wait_for,
 )
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
+from ansible_collections.blixard.core.plugins.module_utils._volume import wait_for_departures
 
 CORDON, UNCORDON = "NodeService/CordonNode", "NodeService/UncordonNode"
 DRAIN, RETURN = "NodeService/DrainNode", "NodeService/ReturnVms"
@@ -62,7 +63,8 @@ def _cordon(client, params, check_mode, node):
 
 def _drain(client, params, check_mode, node):
     name = params["name"]
-    if node["state"] == "drained" and not (params["all_vms"] and node["vms"]):
+    volumes = client.call("VolumeService/ListVolumes", {"node": name})["volumes"] if params["all_vms"] else []
+    if node["state"] == "drained" and not (params["all_vms"] and (node["vms"] or volumes)):
         return _result(node, "drained", False, "{0} is already drained".format(name))
     request = {
         "name": name,
@@ -74,7 +76,8 @@ def _drain(client, params, check_mode, node):
         request["all_vms"] = True
     operation, changed, notes = _start_operation(client, DRAIN, request, params, check_mode)
     if check_mode:
-        changed = node["state"] == "active" or any(step["way"] != "leave" for step in _steps(operation))
+        migrates = any(step["way"] != "leave" for step in _steps(operation))
+        changed = node["state"] == "active" or migrates or (changed and operation is None and bool(volumes))
     result = _result(node, "drained", changed, "", operation, notes, params["reason"])
     if check_mode:
         expected = _estimate_message(operation) if operation else "no guest is running"
@@ -83,6 +86,11 @@ def _drain(client, params, check_mode, node):
         result["msg"] = "{0} is being drained".format(name)
     else:
         operation = _wait_for_completion(client, params, result)
+        if volumes and params["wait"]:
+            try:
+                wait_for_departures(client, name, params["wait_timeout"])
+            except ApiError as error:
+                raise error.with_partial(result)
         done = _success_message(operation, "migrated") if operation else "no guest was running"
         result["msg"] = "{0} is drained: {1}".format(name, done)
         result["node"] = _get_node(client, name)

@@ -95,7 +95,7 @@ def _ensure_settings(client, params, check_mode):
     request = _request(with_user_data(params), check_mode)
     began = time.monotonic()
     try:
-        reply, pulled = _apply(client, request, check_mode)
+        reply, pulled = _apply(client, request, check_mode, params["wait_timeout"])
     except ApiError as error:
         if not check_mode:
             raise
@@ -162,18 +162,31 @@ def _require_started(client, params, check_mode):
     raise ApiError("failed_precondition", message, field="wait_for")
 
 
-def _apply(client, request, check_mode):
+def _apply(client, request, check_mode, wait_timeout):
     """Call ApplyVm. Return the reply, and whether the VM's image was pulled from the catalogue first."""
     try:
-        return call_despite_conflicts(client, "VmService/ApplyVm", request), False
+        return _apply_after_volume_moves(client, request, wait_timeout), False
     except ApiError as error:
         if check_mode or error.reason != NOT_PULLED:
             raise
     pulled = pull(client, request["spec"]["image"])["changed"]
     try:
-        return call_despite_conflicts(client, "VmService/ApplyVm", request), pulled
+        return _apply_after_volume_moves(client, request, wait_timeout), pulled
     except ApiError as error:
         raise error.with_partial({"changed": pulled})
+
+
+def _apply_after_volume_moves(client, request, wait_timeout):
+    """Repeat ApplyVm while volumes move to the VM's node. The daemon delays each refusal."""
+    deadline = time.monotonic() + wait_timeout
+    while True:
+        try:
+            return call_despite_conflicts(client, "VmService/ApplyVm", request)
+        except ApiError as error:
+            if error.reason != "volume_moving":
+                raise
+            if time.monotonic() >= deadline:
+                raise error.with_partial({"changed": True})
 
 
 def _planned_result(request, reply):

@@ -15,6 +15,9 @@ from ansible_collections.blixard.core.plugins.module_utils._text import format_c
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
+WAIT_SECONDS_MAX = 86400.0
+"""The longest wait that the daemon accepts."""
+
 _PAST_PARTICIPLES = {
     "create": "created",
     "grow": "grown",
@@ -45,6 +48,8 @@ def ensure(client, params, check_mode):
         request["size_mib"] = mib("size", params["size"])
     if params["pool"] and not absent:
         request["pool"] = params["pool"]
+    if params.get("node") and not absent:
+        request["node"] = params["node"]
     if params["deletion_protection"] is not None and not absent:
         request["deletion_protection"] = "enabled" if params["deletion_protection"] else "disabled"
     if params["tenant"] is not None:
@@ -63,7 +68,7 @@ def ensure(client, params, check_mode):
             error.partial = result
             raise
         volume = result["volume"] or {}
-        if volume.get("pool") != volume.get("current_pool"):
+        if volume.get("pool") != volume.get("current_pool") or volume.get("target_node"):
             result.setdefault("warnings", []).append("the move has not finished: " + volume["message"])
     return result
 
@@ -99,9 +104,20 @@ def _wait_until_applied(client, params):
         raise
     if volume["state"] == "failed":
         raise ApiError("failed_precondition", volume["message"])
-    if volume.get("move_error") and (params["pool"] or params.get("wait_for_move")):
+    if volume.get("move_error") and (params["pool"] or params.get("node") or params.get("wait_for_move")):
         raise ApiError("failed_precondition", volume["message"], reason="change_failed")
     return volume
+
+
+def wait_for_departures(client, node, wait_timeout):
+    """Wait until the volumes that are moving off a node have left.
+
+    :raises ApiError: if a move fails.
+    """
+    for volume in client.call("VolumeService/ListVolumes", {"node": node})["volumes"]:
+        if volume.get("target_node"):
+            params = {"name": volume["name"], "state": "present", "pool": None, "wait_for_move": True}
+            _wait_until_applied(client, dict(params, wait_timeout=min(wait_timeout, WAIT_SECONDS_MAX)))
 
 
 def _result(params, reply, check_mode):

@@ -53,7 +53,7 @@ options:
     choices: [refuse, shut_down, leave]
     default: refuse
   all_vms:
-    description: With O(state=drained), also migrate the stopped VMs, for example before the node is removed.
+    description: With O(state=drained), also move the stopped VMs and the detached volumes, to empty the node.
     type: bool
     default: false
     version_added: "0.12.0"

@@ -14,7 +14,7 @@ description:
   - Creates, grows or deletes a volume. A volume is a disk that exists independently of the VMs that
     it is attached to.
   - M(blixard.core.blixard_vm) attaches volumes with its option
-    O(blixard.core.blixard_vm#module:disks).
+    O(blixard.core.blixard_vm#module:disks). The volume then moves to the node of that VM.
 options:
   name:
     description: Name of the volume, a DNS label.
@@ -40,6 +40,13 @@ options:
       - A change moves the volume in the background, also while a guest uses it.
     type: str
     version_added: "0.13.0"
+  node:
+    description:
+      - Node of the volume while it is detached. A change moves the volume in the background. An attached
+        volume stays with its VM, with a warning.
+      - If omitted, a new volume follows its first VM. Otherwise, a new VM with this volume prefers this node.
+    type: str
+    version_added: "0.19.0"
   deletion_protection:
     description:
       - Refuse to delete the volume, or to replace it from a backup. If omitted, an existing volume
@@ -60,7 +67,7 @@ options:
     type: bool
     default: true
   wait_for_move:
-    description: With O(wait), also wait until the volume is in its requested pool.
+    description: With O(wait), also wait until the volume is in its requested pool and on its requested node.
     type: bool
     default: false
     version_added: "0.14.0"

@@ -174,7 +174,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_below("defaults", _VM),
         **_below("vms", _VM),
     },
-    "VOLUME": {**_TENANT, **_warn("a new volume can be deleted", "deletion_protection")},
+    "VOLUME": {**_TENANT, **_ANY_NODE, **_warn("a new volume can be deleted", "deletion_protection")},
     "VOLUME_INFO": _filters("name", "node", "vm", "tenant"),
 }
 """Name of an argument spec -> path of an option -> what happens without the option."""

@@ -109,6 +109,8 @@ class Drain(Step):
         assert operation is not None
         cluster.wait_operation(operation)
         assert not cluster.client.list_vms(node=node), f"{node} still has VMs"
+        for volume in cluster.client.volumes():
+            cluster.client.volume(volume.name, wait_seconds=600, wait_for_move=True)
         cluster.client.uncordon_node(node)
         for name in model.vms:
             _wait_cleaned_up(cluster, name)

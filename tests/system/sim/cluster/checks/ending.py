@@ -138,7 +138,7 @@ def _damaged_data(world: World, client: Client) -> Iterator[str]:
     for name, volume in state.volumes.items():
         if state.vm_by_volume(name) or volume.uuid in world.data.losses.destroyed:
             continue
-        if volume.deleting or not volume.settled:
+        if volume.deleting or volume.move or not volume.settled:
             yield f"volume {name} is {volume.state}: {volume.report.message}"
             continue
         paths = DiskPaths(state, volume.node, Layout(world[volume.node].data_dir))

@@ -48,8 +48,7 @@ def _model_of(actor: Actor, vm: VmRecord) -> Model:
     own = {ROOT: Disk(vm.disk_bytes // MIB, vm.location.pool or DEFAULT_POOL)}
     own |= {disk.volume: volumes[disk.volume] for disk in vm.spec.disks}
     saved = {snapshot.name: Snapshot(own, snapshot.power) for snapshot in vm.kept_snapshots}
-    nearby = [name for name in detached if actor.state.volumes[name].node == vm.node]
-    modelled = Vm(own, vm.power, bool(vm.spec.protect.copies), saved, nearby)
+    modelled = Vm(own, vm.power, bool(vm.spec.protect.copies), saved, list(detached))
     return Model({vm.name: modelled}, detached, step_count=actor.planned.number - 1)
 
 

@@ -138,6 +138,13 @@ def create_volume(actor: Actor) -> None:
     actor.tenant(actor.pick(TENANTS)).create_volume(actor.new_name("d"), 1, pool=actor.pick(POOLS))
 
 
+@step(1.5, "ApplyVolume")
+def move_volume_to_node(actor: Actor) -> None:
+    state = actor.state
+    name = actor.pick(name for name in state.volumes if not state.vm_by_volume(name))
+    actor.tenant(state.volumes[name].owner).apply_volume(name, node=actor.pick(state.nodes))
+
+
 @step(2, "DeleteVolume", essential=True)
 def delete_volume(actor: Actor) -> None:
     state, may_be_attached = actor.state, actor.chance(0.1)

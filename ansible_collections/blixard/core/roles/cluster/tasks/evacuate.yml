@@ -1,5 +1,5 @@
 ---
-- name: Migrate all running and stopped VMs off the node
+- name: Move all VMs and detached volumes off the node
   ansible.builtin.command:
     argv: >-
       {{ ['blixard', 'node', 'drain', blixard_remove, '--all', '--reason', 'being removed'] + blixard_dry_run_option }}

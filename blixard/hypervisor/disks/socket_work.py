@@ -1,0 +1,58 @@
+"""Runs the blocking functions of `offline_stream` in threads that stop with their caller."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from blixard.aiokit.call_threads import CallThreads
+from blixard.hypervisor.disks import offline_stream
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
+from blixard.model.errors import BlixardError
+
+T = TypeVar("T")
+
+
+async def run_socket_work(work: Callable[[], T], sock: socket.socket) -> T:
+    """Run blocking socket work in a thread. Cancellation shuts the socket down."""
+    threads = CallThreads("vm-files", 1)
+    future = asyncio.wrap_future(threads.submit(work))
+    threads.stop()
+    try:
+        return await asyncio.shield(future)
+    except asyncio.CancelledError:
+        with suppress(OSError):
+            sock.shutdown(socket.SHUT_RDWR)
+        await run_uninterrupted(asyncio.wait({future}))
+        raise
+
+
+async def send_file(sock: socket.socket, path: Path, bytes_per_second: int) -> None:
+    """Send one file, and return once the target has accepted it. Raises BlixardError."""
+    send = partial(
+        offline_stream.send,
+        sock,
+        {"file": path},
+        b"",
+        on_progress=lambda done, total: True,
+        bytes_per_second=bytes_per_second,
+    )
+    await run_socket_work(send, sock)
+
+
+async def receive_file(
+    sock: socket.socket, path: Path, accept: Callable[[], Awaitable[None]]
+) -> None:
+    """Receive one file durably, call `accept`, and send the result. Raises BlixardError."""
+    problem = None
+    try:
+        await run_socket_work(partial(offline_stream.receive, sock, lambda name: path), sock)
+        await accept()
+    except BlixardError as error:
+        problem = error
+    await run_socket_work(partial(offline_stream.send_reply, sock, problem), sock)
