@@ -60,18 +60,13 @@ class LazyGroup(TyperGroup):
         return self.commands[self._names[cmd_name]] if cmd_name in self._names else None
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        """Find the command. For a group of the next level, such as ``backup``, name its path."""
-        for parent in self._subgroups(self._group) if args[0] not in self._names else ():
-            is_below = any(group.name == args[0] for group in self._subgroups(parent))
-            if is_below and not ctx.resilient_parsing:
-                path = f"{ctx.command_path} {parent.name} {args[0]}"
-                ctx.fail(f"No such command {args[0]!r}. Did you mean {path!r}?")
+        """Find the command. If another group has what the user means, name that command."""
+        name = args[0]
+        is_unknown = name not in self._names and not ctx.resilient_parsing
+        if is_unknown and (paths := tree.suggestions(self._group, self._prefix, name)):
+            commands = " or ".join(f"'{tree.ROOT.name} {path}'" for path in paths)
+            ctx.fail(f"No such command {name!r}. Did you mean {commands}?")
         return super().resolve_command(ctx, args)
-
-    @staticmethod
-    def _subgroups(group: tree.Group) -> list[tree.Group]:
-        entries = (entry for section in group.sections.values() for entry in section)
-        return [entry for entry in entries if isinstance(entry, tree.Group)]
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         """Insert the default command if the first argument is not a command."""

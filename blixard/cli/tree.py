@@ -44,10 +44,48 @@ _COMMON_ALIASES: Mapping[str, tuple[str, ...]] = {
 }
 _ALIASES: Mapping[str, tuple[str, ...]] = {
     "vm stop": ("shutdown",),
+    "vm restart": ("reboot",),
     "vm recover": ("failover",),
     "node drain": ("evacuate",),
     "cluster balance": ("rebalance",),
 }
+_ATTACH = "vm update NAME --volume VOLUME"
+_SUGGESTIONS: Mapping[str, tuple[str, ...]] = {
+    "vm restore": ("vm backup restore", "vm snapshot revert", "vm undelete"),
+    "vm move": ("vm migrate",),
+    "vm resize": ("vm update",),
+    "vm edit": ("vm update",),
+    "vm destroy": ("vm stop --force", "vm delete"),
+    "vm attach": (_ATTACH, "console"),
+    "node add": ("cluster token create", "cluster join"),
+    "node join": ("cluster token create", "cluster join"),
+    "node remove": ("cluster remove",),
+    "node delete": ("cluster remove",),
+    "node rm": ("cluster remove",),
+    "cluster add": ("cluster token create", "cluster join"),
+    "cluster restore": ("cluster recovery plan",),
+    "volume attach": (_ATTACH,),
+    "volume detach": ("vm update NAME --no-volumes", _ATTACH),
+    "volume migrate": ("volume move",),
+}
+"""The commands that users look for under another name, which no similar spelling would reveal."""
+
+
+def suggestions(group: Group, prefix: str, name: str) -> tuple[str, ...]:
+    """Return what a user may mean by an unknown command, such as a command of the next level."""
+    below = (
+        f"{prefix}{parent.name} {name}"
+        for parent in _entries(group)
+        if isinstance(parent, Group)
+        for entry in _entries(parent)
+        # At the top level, a verb such as "list" would match nearly every group.
+        if entry.name == name and (prefix or isinstance(entry, Group))
+    )
+    return _SUGGESTIONS.get(f"{prefix}{name}") or tuple(below)
+
+
+def _entries(group: Group) -> list[Command | Group]:
+    return [entry for section in group.sections.values() for entry in section]
 
 
 def aliases(path: str) -> tuple[str, ...]:

@@ -34,7 +34,7 @@ DESCRIPTION = (
 )
 GLOBAL_OPTIONS = (
     "The connection options, --output and --quiet are accepted before or after a command's name. "
-    "Every command accepts -h and --help."
+    "Every command accepts --help, and -h, which abridges a long help text."
 )
 CONVENTIONS = {
     "Output": "Results go to standard output. Errors, hints, progress and prompts go to standard "

@@ -87,8 +87,9 @@ def test_help_fits_80_columns(path: str, capsys: pytest.CaptureFixture[str]) -> 
     assert main([*path.split(), "--help"]) == 0
     text = capsys.readouterr().out
     assert main([*path.split(), "-h"]) == 0
-    assert capsys.readouterr().out == text
-    assert [line for line in text.splitlines() if len(line) > COLUMNS] == []
+    short = capsys.readouterr().out
+    assert short == text or "--help describes them" in short
+    assert [line for line in (text + short).splitlines() if len(line) > COLUMNS] == []
     for name in getattr(ALL[path], "commands", {}):
         summary = help_page(f"{path} {name}".strip()).paragraphs[0]
         assert re.search(rf"^  {name}(, \S+)* +{re.escape(summary)}$", text, re.MULTILINE)

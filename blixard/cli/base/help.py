@@ -25,6 +25,9 @@ _COMMON_GROUPS: OptionGroups = {
     "Watch options": "--watch --interval",
     GENERAL: "--output --quiet --version --install-completion --show-completion --help",
 }
+_FULL_ROWS_MAX = 40
+_WANTS_SUMMARY = "blixard.help.summary"
+_FLAG = re.compile(r"--[\w-]+")
 _CHOICES = re.compile(r"<(?:list\[)?([^<>\]]*\|[^<>\]]*)\]?>")
 """Matches how typer shows an option's choices, as in ``<list[a|b]>``."""
 
@@ -53,7 +56,29 @@ class HelpCommand(TyperCommand):
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Write the help for the terminal."""
-        write_page(self.help_page(ctx), formatter)
+        page = self.help_page(ctx)
+        write_page(_abridged(page) if ctx.meta.get(_WANTS_SUMMARY) else page, formatter)
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Note whether the user has asked for help with ``-h``."""
+        ctx.meta[_WANTS_SUMMARY] = "--help" not in args
+        return super().parse_args(ctx, args)
+
+
+def _abridged(page: HelpPage) -> HelpPage:
+    """Shorten a long page to its first options, and the names of the others."""
+    if sum(map(len, page.sections.values())) <= _FULL_ROWS_MAX:
+        return page
+    titles = list(page.sections)
+    sections = {title: page.sections[title] for title in titles[:2]}
+    sections["More options (--help describes them)"] = [
+        (
+            title.removesuffix(" options"),
+            " ".join(_FLAG.findall(" ".join(term for term, _ in page.sections[title]))),
+        )
+        for title in titles[2:]
+    ]
+    return page._replace(sections=sections)
 
 
 def summary(help_text: str | None) -> str:

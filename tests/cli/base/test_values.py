@@ -87,6 +87,26 @@ async def test_a_key_for_an_unreachable_vm_causes_a_warning(run: Run, cluster: A
     assert "SSH" not in (await run(*create, "--nic", "network=nat")).err
 
 
+@pytest.mark.parametrize(
+    ("words", "meant"),
+    [
+        ("vm restore", "vm backup restore"),
+        ("vm revert", "vm snapshot revert"),
+        ("node add", "cluster join"),
+        ("node remove", "cluster remove"),
+        ("volume attach", "vm update NAME --volume VOLUME"),
+    ],
+)
+async def test_the_command_for_an_intention_is_suggested(run: Run, words: str, meant: str) -> None:
+    assert f"'blixard {meant}'" in (await run(*words.split(), "x")).err
+
+
+async def test_short_help_of_a_long_command_names_every_option(run: Run) -> None:
+    short, full = [(await run("vm", "create", flag)).out for flag in ("-h", "--help")]
+    assert len(short.splitlines()) < len(full.splitlines()) / 3
+    assert "--deletion-protection" in short
+
+
 async def test_a_group_of_the_next_level_is_suggested(run: Run) -> None:
     assert "Did you mean 'blixard vm backup'?" in (await run("backup", "list")).err
 
