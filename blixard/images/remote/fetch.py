@@ -21,7 +21,7 @@ from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.upload import Upload
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.connect import Connector
-from blixard.images.remote.replies import Body, Position, Redirect, Retry, classify_response
+from blixard.images.remote.replies import Body, Position, Retry, classify_response
 from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, resolve_with_system
 from blixard.images.remote.ssh import SftpClient, SftpCredentials
 from blixard.images.remote.urls import have_same_origin, parse_url, redact_url, redirect_target
@@ -29,6 +29,8 @@ from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code, invalid
 
 REDIRECTS_MAX = 5
+MIRROR_ATTEMPTS = 4
+"""How often a URL is asked that redirects to a server without the file."""
 READ_BYTES = 1 << 20
 
 _log = structlog.get_logger(__name__)
@@ -120,7 +122,7 @@ class Downloader:
                 await download.interrupt()
 
     async def read(self, url: str, headers: Mapping[str, str], *, max_bytes: int) -> bytes:
-        """Download a small file without retries.
+        """Download a small file, without retries after an interruption.
 
         :raises BlixardError: as `fetch` does.
         """
@@ -199,26 +201,41 @@ class Downloader:
     async def _open_response(
         self, start: URL, headers: Mapping[str, str], position: Position
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Retry]]:
-        """Follow redirects and yield the final response. Each hop's address is checked."""
-        url = start
+        """Follow redirects and yield the final response. Each hop's address is checked.
+
+        A new file reaches a vendor's mirrors one by one, and the next redirect can name another.
+        """
+        url, redirects, misses = start, 0, 0
         if url.scheme == "sftp":
             async with self._sftp.read(url, position) as response:
                 yield response
             return
-        for _ in range(REDIRECTS_MAX + 1):
-            hop_headers = headers if have_same_origin(url, start) else {}
-            async with self._connector.get(
-                url, {**hop_headers, **position.request_headers()}
-            ) as reply:
+        while redirects <= REDIRECTS_MAX:
+            is_own_origin = have_same_origin(url, start)
+            hop_headers = {**(headers if is_own_origin else {}), **position.request_headers()}
+            async with self._connector.get(url, hop_headers) as reply:
                 try:
                     outcome = classify_response(reply.status, reply.headers, position)
                 except BlixardError as error:
                     error.message = f"{redact_url(url)}: {error.message}"
-                    raise
-                if not isinstance(outcome, Redirect):
+                    misses += 1
+                    if error.code is not Code.NOT_FOUND or is_own_origin:
+                        raise
+                    if misses == MIRROR_ATTEMPTS:
+                        error.message += (
+                            f"; {redact_url(start)} redirected {misses} times to a mirror "
+                            "without the file: try again later"
+                        )
+                        raise
+                    outcome = None
+                if isinstance(outcome, Body | Retry):
                     yield reply.content.iter_chunked(READ_BYTES), outcome
                     return
-                url = redirect_target(url, outcome.location)
+            if outcome is None:
+                url, redirects = start, 0
+                await asyncio.sleep(self._backoff_seconds(misses))
+            else:
+                url, redirects = redirect_target(url, outcome.location), redirects + 1
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{redact_url(start)} redirects more than {REDIRECTS_MAX} times",

@@ -13,7 +13,7 @@ import pytest
 
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.remote.addresses import parse_networks
-from blixard.images.remote.fetch import Downloader, DownloadLimits
+from blixard.images.remote.fetch import MIRROR_ATTEMPTS, Downloader, DownloadLimits
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from tests.support.clocks.loop_clock import LoopClock
@@ -95,6 +95,18 @@ async def test_download_stores_the_file_and_reports_progress(store: ImageStore) 
     assert request.target == "/a/disk.raw?sig=%2F"
     assert request.headers["accept-encoding"] == "identity"
     assert not {"cookie", "authorization", "proxy-authorization", "referer"} & set(request.headers)
+
+
+async def test_mirror_without_the_file_is_replaced(store: ImageStore) -> None:
+    missing = raw_response(head("404 Not Found", "Content-Length: 0"))
+    async with web_server(missing) as stale, web_server(file(CONTENT)) as good:
+        to_stale, to_good = redirect(stale.url("/a")), redirect(good.url("/a"))
+        async with web_server(to_stale, to_good, to_stale, to_good, to_stale) as vendor:
+            assert (await downloader(store).fetch(vendor.url("/a"))).sha256 == SHA
+            assert await downloader(store).read(vendor.url("/a"), {}, max_bytes=2**20) == CONTENT
+            error = await refusal(downloader(store).fetch(vendor.url("/a")))
+    assert (error.code, len(vendor.requests)) == (Code.NOT_FOUND, 4 + MIRROR_ATTEMPTS)
+    assert "mirror without the file" in error.message
 
 
 async def test_https_certificate_is_verified(store: ImageStore) -> None:
