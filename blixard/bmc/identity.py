@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import ssl
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
@@ -16,6 +15,7 @@ import msgspec
 from blixard.bmc import ipmi
 from blixard.bmc.login import Login
 from blixard.model.replicated.bmc import FenceAgent
+from blixard.security.tls import foreign_server_context
 
 TIMEOUT_SECONDS = 20.0
 DMI_DIRECTORY = Path("/sys/class/dmi/id")
@@ -85,9 +85,7 @@ async def _redfish_ids(login: Login) -> list[str]:
     settings = login.settings
     url = f"https://{login.url_host}:{login.port}{settings.system_uri}"
     try:
-        tls = await asyncio.to_thread(
-            ssl.create_default_context, cadata=settings.ca_certificate or None
-        )
+        tls = await asyncio.to_thread(foreign_server_context, settings.ca_certificate)
         async with (
             asyncio.timeout(TIMEOUT_SECONDS),
             aiohttp.request(

@@ -103,6 +103,8 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
         context = ssl.create_default_context(cafile=credentials.ca_file or None)
     except (OSError, ssl.SSLError) as error:
         raise _ca_file_error(credentials.ca_file, error) from error
+    # An operator's certificate or a proxy may have a CA that Python 3.13 considers malformed.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     if credentials.cert_file:
         try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 
 import msgspec
 
@@ -16,6 +15,7 @@ from blixard.notifications.mail import send_mail
 from blixard.notifications.message import Message
 from blixard.notifications.webhook import post_webhook
 from blixard.security.secretbox import SecretBox
+from blixard.security.tls import foreign_server_context
 
 TIMEOUT_SECONDS = 30.0
 
@@ -31,9 +31,7 @@ async def send(target: TargetRecord, message: Message, secret_box: SecretBox) ->
         secrets = msgspec.json.decode(plaintext, type=TargetSecrets)
         async with asyncio.timeout(TIMEOUT_SECONDS):
             # Loading the system's CAs reads many files.
-            tls = await asyncio.to_thread(
-                ssl.create_default_context, cadata=spec.ca_certificate or None
-            )
+            tls = await asyncio.to_thread(foreign_server_context, spec.ca_certificate)
             if spec.type is TargetType.MAIL:
                 return await send_mail(spec, secrets.password, message, tls)
             request = webhook_request(spec.webhook_format, message, routing_key=secrets.password)

@@ -1,4 +1,4 @@
-"""Loads in-memory certificates and keys into Python's `ssl` contexts."""
+"""Creates Python's `ssl` contexts for foreign servers, and loads in-memory keys into contexts."""
 
 from __future__ import annotations
 
@@ -7,6 +7,19 @@ import ssl
 
 from blixard import syscalls
 from blixard.fileio.descriptors import closing_fd
+
+
+def foreign_server_context(ca_pem: str = "") -> ssl.SSLContext:
+    """Return a client context for a server that the cluster's CA has not certified. Blocking.
+
+    From version 3.13 on, Python refuses a CA without a key usage extension, such as one from a
+    plain ``openssl req -x509``. curl, browsers and older versions of Python accept such a CA.
+
+    :param ca_pem: the certificates that replace the system's CAs.
+    """
+    context = ssl.create_default_context(cadata=ca_pem or None)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
 
 
 def load_pems(context: ssl.SSLContext, chain: bytes, key: bytes) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import socket
 import ssl
@@ -24,6 +25,7 @@ from blixard.images.remote.resolving import (
 )
 from blixard.images.remote.urls import redact_url
 from blixard.model.errors import BlixardError, Code
+from blixard.security.tls import foreign_server_context
 
 
 class Connector:
@@ -70,6 +72,8 @@ class Connector:
             host does not exist or its certificate is not accepted.
         """
         addresses = await self._direct_addresses(url)
+        if self._tls is True and url.scheme == "https":
+            self._tls = await asyncio.to_thread(foreign_server_context)
         pinned = _PinnedResolver(addresses) if addresses else None
         connector = aiohttp.TCPConnector(
             resolver=pinned, use_dns_cache=False, force_close=True, ssl=self._tls

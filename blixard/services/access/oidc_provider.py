@@ -24,6 +24,7 @@ from blixard.config.settings import Oidc
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.syntax.group_grants import parse_grant
 from blixard.security import oidc
+from blixard.security.tls import foreign_server_context
 
 REQUEST_SECONDS = 10.0
 CACHE_SECONDS = 300.0
@@ -231,7 +232,7 @@ class OidcProvider:
             return response.status, {}
 
     def _tls_context(self) -> ssl.SSLContext:
-        context = ssl.create_default_context()
+        context = foreign_server_context()
         if self.settings.ca_file:
             try:
                 context.load_verify_locations(self.settings.ca_file)

@@ -15,6 +15,7 @@ from yarl import URL
 from blixard.aiokit.abandonable import run_abandonable
 from blixard.model.errors import invalid
 from blixard.security.peer_id import PeerKey
+from blixard.security.tls import foreign_server_context
 from blixard.transport.relay import frames
 from blixard.transport.relay.frames import FrameType
 from blixard.transport.relay.websocket import MESSAGE_SIZE_LIMIT, abort, limit_buffering, read_frame
@@ -41,7 +42,7 @@ def parse_url(url: str) -> URL:
 
 def tls_context(ca_pem: bytes) -> ssl.SSLContext:
     """Return a context that trusts the system's CAs and those in `ca_pem`. Blocking."""
-    context = ssl.create_default_context()
+    context = foreign_server_context()
     if ca_pem:
         context.load_verify_locations(cadata=ca_pem.decode("ascii", errors="ignore"))
     return context

@@ -101,6 +101,8 @@ def tls_context(ca_file):
         reason = getattr(error, "strerror", None) or str(error)
         message = "{0} cannot be used as a file of CA certificates: {1}".format(ca_file, reason)
         raise ApiError("invalid_argument", message, field="ca_file") from error
+    # An operator's certificate or a proxy may have a CA that Python 3.13 considers malformed.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     return context
 
