@@ -1,6 +1,6 @@
 ---
 # Sets up an AWX for one Blixard cluster. A second run changes nothing. See docs/ansible/awx.md.
-#   ansible-playbook awx/configure.yml -e awx_project_url=URL -e awx_image=IMAGE
+#   ansible-playbook awx/configure.yml -e awx_project_url=URL [-e awx_image=IMAGE]
 - name: Set up AWX for Blixard
   hosts: localhost
   gather_facts: false
@@ -25,7 +25,6 @@
       vars:
         required:
           awx_project_url: "{{ awx_project_url }}"
-          awx_image: "{{ awx_image }}"
           BLIXARD_ENDPOINT: "{{ awx_cluster_endpoint }}"
           BLIXARD_TOKEN: "{{ awx_cluster_token }}"
           BLIXARD_CA_FILE: "{{ awx_cluster_ca_file }}"

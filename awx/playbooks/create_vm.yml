@@ -12,8 +12,19 @@
       #cloud-config
       ssh_authorized_keys: {{ ssh_keys | to_json }}
     current_networks: "{{ existing.vms | map(attribute='spec.nics') | flatten | map(attribute='network') }}"
-    sets_network: "{{ network | length > 0 and network not in current_networks }}"
+    address: "{{ lookup('blixard.core.answer', 'vm_address') | trim }}"
+    gateway: "{{ lookup('blixard.core.answer', 'vm_gateway') | trim }}"
+    chosen_labels: "{{ lookup('blixard.core.answer', 'vm_labels') | trim }}"
+    sets_network: "{{ network | length > 0 and (network not in current_networks or address | length > 0) }}"
+    nic: >-
+      {{ {'network': network, 'static_addresses': address, 'gateways': gateway}
+         | dict2items | selectattr('value') | items2dict }}
   tasks:
+    - name: Refuse an incomplete static address
+      ansible.builtin.fail:
+        msg: A static address needs the network, and a gateway needs a static address. Nothing was changed.
+      when: (address | length > 0 and network | length == 0) or (gateway | length > 0 and address | length == 0)
+
     - name: Check whether the VM exists
       blixard.core.blixard_vm_info:
         name: "{{ chosen_name }}"
@@ -56,7 +67,11 @@
         vcpus: "{{ omit if vm_vcpus | default('') in ['', none] else vm_vcpus }}"
         memory: "{{ lookup('blixard.core.answer', 'vm_memory') or omit }}"
         disk: "{{ lookup('blixard.core.answer', 'vm_disk') or omit }}"
-        nics: "{{ [{'network': network}] if sets_network else omit }}"
+        nics: "{{ [nic] if sets_network else omit }}"
+        dns_servers: "{{ lookup('blixard.core.answer', 'vm_dns_servers') or omit }}"
+        labels: "{{ chosen_labels or omit }}"
+        purge_labels: false
+        tenant: "{{ lookup('blixard.core.answer', 'vm_tenant') or omit }}"
         node: "{{ lookup('blixard.core.answer', 'vm_node') or omit }}"
         user_data: "{{ cloud_config if ssh_keys else omit }}"
         caller: "{{ blixard_job }}"

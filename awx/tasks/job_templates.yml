@@ -6,7 +6,7 @@
     organization: "{{ awx_organization }}"
     project: "{{ awx_prefix }}"
     playbook: awx/playbooks/{{ item.playbook }}.yml
-    execution_environment: "{{ awx_prefix }}"
+    execution_environment: "{{ awx_prefix if awx_image else omit }}"
     inventory: "{{ awx_prefix }} {{ 'nodes' if on_nodes else 'API' }}"
     # On a node, tasks use its Unix socket and need no token.
     credentials: ["{{ awx_prefix }} {{ 'SSH' if on_nodes else 'API' }}"]

@@ -6,6 +6,7 @@
     image: "{{ awx_image }}"
     credential: "{{ awx_image_credential or omit }}"
   register: awx_environment
+  when: awx_image is truthy
 
 # AWX refuses a job template whose playbook it has not seen, so the project is synced on every run.
 - name: Create and sync the project
@@ -16,7 +17,7 @@
     scm_url: "{{ awx_project_url }}"
     scm_branch: "{{ awx_project_branch }}"
     credential: "{{ awx_project_credential or omit }}"
-    default_environment: "{{ awx_prefix }}"
+    default_environment: "{{ awx_prefix if awx_image else omit }}"
     update_project: "{{ not ansible_check_mode }}"
   register: awx_project
   when: not awx_pending
@@ -47,7 +48,7 @@
     source_vars:
       ANSIBLE_COLLECTIONS_PATH: .:/usr/share/ansible/collections
     credential: "{{ awx_prefix }} API"
-    execution_environment: "{{ awx_prefix }}"
+    execution_environment: "{{ awx_prefix if awx_image else omit }}"
     overwrite: true
     overwrite_vars: true
     update_on_launch: true

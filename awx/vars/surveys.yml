@@ -57,6 +57,51 @@ awx_surveys:
       default: ""
       min: 0
       max: 255
+    - variable: vm_address
+      question_name: Static address
+      question_description: >-
+        With its prefix length, such as 192.0.2.21/24. Needs the network. If empty, a new VM uses DHCP.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_gateway
+      question_name: Gateway
+      question_description: >-
+        The default gateway for the static address.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_dns_servers
+      question_name: DNS servers
+      question_description: >-
+        Separated by commas. A VM with a static address gets none from DHCP.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_labels
+      question_name: Labels
+      question_description: >-
+        Such as tier=web,backup=daily. An existing VM keeps its other labels.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+    - variable: vm_tenant
+      question_name: Tenant
+      question_description: >-
+        If empty, a new VM belongs to the token's tenant, or to default.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
     - variable: vm_node
       question_name: Node
       question_description: If empty, the cluster chooses a node for a new VM. An existing VM migrates to this node.

@@ -155,9 +155,21 @@ def test_job_templates_show_diffs(awx: Awx) -> None:
 
 def test_missing_settings_are_named_before_any_request(server: Awx, admin: Shell) -> None:
     before = len(server.requests)
-    output = admin.run(*CONFIGURE, "-e", "awx_image=", fails=True, BLIXARD_TOKEN="")
-    assert "Not set: awx_image, BLIXARD_TOKEN." in output
+    output = admin.run(*CONFIGURE, "-e", "awx_project_url=", fails=True, BLIXARD_TOKEN="")
+    assert "Not set: awx_project_url, BLIXARD_TOKEN." in output
     assert len(server.requests) == before
+
+
+@pytest.mark.long
+def test_the_default_execution_environment_needs_no_image(admin: Shell) -> None:
+    with Awx() as fresh:
+        threading.Thread(target=fresh.serve_forever).start()
+        try:
+            admin.run(*CONFIGURE, "-e", "awx_image=", CONTROLLER_HOST=fresh.url)
+        finally:
+            fresh.shutdown()
+    assert not fresh.find("execution_environments")
+    assert {job.get("execution_environment") for job in fresh.find("job_templates")} == {None}
 
 
 def test_every_request_matches_the_awx_api(awx: Awx, description: Json) -> None:

@@ -107,6 +107,23 @@ def test_a_vm_is_created_without_keys_and_only_answered_settings_change(
 
 
 @pytest.mark.long
+def test_a_vm_gets_a_static_address_labels_and_a_tenant(job: Job, task: Task) -> None:
+    task("network", name="office")
+    task("quota", tenant="shop", vms=9)
+    answers = {"vm_name": "web", "vm_network": "office", "vm_address": "192.0.2.21/24"}
+    more = {"vm_gateway": "192.0.2.1", "vm_dns_servers": "192.0.2.53", "vm_tenant": "default"}
+    job("create_vm", vm_image="tiny:1", vm_labels="tier=web, os=1.10", **answers, **more)
+    job("create_vm", vm_labels="backup=daily", **answers)
+    (vm,) = task("vm_info", name="web")["vms"]
+    assert vm["spec"]["labels"] == {"tier": "web", "os": "1.10", "backup": "daily"}
+    (nic,) = vm["spec"]["nics"]
+    assert (nic["static_addresses"], nic["gateways"]) == (["192.0.2.21/24"], ["192.0.2.1"])
+    assert "belongs to tenant default" in job(
+        "create_vm", vm_name="web", vm_tenant="shop", fails=True
+    )
+
+
+@pytest.mark.long
 def test_a_check_job_shows_the_diff_and_the_result(job: Job, task: Task) -> None:
     output = job("create_vm", "--check", "--diff", vm_name="off", vm_image="tiny:1", vm_vcpus=2)
     assert "+vcpus: 2" in output and "off would be started" in output

@@ -157,19 +157,19 @@ def _all(client: Client, kind: str, filters: dict[str, Any]) -> list[dict[str, A
 
 
 def _one(client: Client, term: str) -> dict[str, Any]:
-    match term.split("/", 1):
-        case ["cluster"]:
-            return client.call("ClusterService/GetClusterStatus", {})
-        case ["vm", name]:
-            return client.call("VmService/GetVmStatus", {"name": name})["vm"]
-        case ["volume", name]:
-            return client.call("VolumeService/GetVolume", {"name": name})["volume"]
-        case ["image", image]:
-            name, version = image.partition(":")[::2]
-            return client.call("VmImageService/GetVmImage", {"name": name, "version": version})["image"]
-        case ["node", name]:
-            for node in _all(client, "nodes", {}):
-                if node["name"] == name:
-                    return node
-            raise ApiError("not_found", f"there is no node {name}")
+    if term == "cluster":
+        return client.call("ClusterService/GetClusterStatus", {})
+    kind, name = term.split("/", 1) if "/" in term else ("", "")
+    if kind == "vm":
+        return client.call("VmService/GetVmStatus", {"name": name})["vm"]
+    if kind == "volume":
+        return client.call("VolumeService/GetVolume", {"name": name})["volume"]
+    if kind == "image":
+        name, version = name.partition(":")[::2]
+        return client.call("VmImageService/GetVmImage", {"name": name, "version": version})["image"]
+    if kind == "node":
+        for node in _all(client, "nodes", {}):
+            if node["name"] == name:
+                return node
+        raise ApiError("not_found", f"there is no node {name}")
     raise ApiError("invalid_argument", f"unknown term; use {TERMS}")
