@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from blixard.model.forward import Forward
 from blixard.model.hardware import GuestClock
 from blixard.model.placement import PlacementSpec
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
+from tests.support.waiting import wait_until
 from tests.support.web.accessibility import assert_accessible
 from tests.support.web.browser import navigate
 from tests.support.web.cluster import WebCluster
@@ -80,6 +82,34 @@ def test_form_shows_verdicts_and_errors_before_it_creates(ui: Ui, cluster: WebCl
     fill(dialog, confirmation=NAME)
     confirm(dialog)
     expect(page).to_have_url(re.compile("#/vms$"))
+
+
+def test_running_vm_is_rebuilt_and_returns_from_its_recovery_points(
+    ui: Ui, cluster: WebCluster, tmp_path: Path
+) -> None:
+    client = cluster.client
+    (tmp_path / "image").write_bytes(b"rebuilt".ljust(4096, b"\0"))
+    client.upload_image(tmp_path / "image", "rebuilt", "1")
+    client.create_vm(SPEC, power=Power.RUNNING)
+    client.wait_vm(NAME, [WaitCondition.RUNNING])
+    page = ui.open(f"/vms/{NAME}")
+    choose(page, "More actions", "Rebuild")
+    dialog = change(page, "vm.rebuild")
+    fill(dialog, image="rebuilt:1", confirmation=NAME)
+    confirm(dialog)
+    assert client.wait_vm(NAME, [WaitCondition.RUNNING]).vm.image == "rebuilt:1"
+
+    (disk,) = wait_until(
+        lambda: [d for d in client.old_disks() if d.name == NAME and d.paths], "the old disk exists"
+    )
+    navigate(page, f"/vms/{NAME}/recovery")
+    choose(page, f"Actions for the old disk {disk.id}", "Return to this disk")
+    confirm(change(page, "old-disk.return"))
+    wait_until(lambda: client.vm(NAME).image == IMAGE, "the VM has returned")
+    client.wait_vm(NAME, [WaitCondition.RUNNING])
+    for disk in client.old_disks():
+        if disk.name == NAME:
+            client.delete_old_disk(disk.id)
 
 
 def test_edit_changes_the_io_limits_and_the_page_shows_them(ui: Ui, cluster: WebCluster) -> None:

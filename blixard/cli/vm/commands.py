@@ -212,6 +212,10 @@ async def update(
             autocompletion=node_names,
         ),
     ] = "",
+    ssh_key: cloud_init.SshKeys = None,
+    user: cloud_init.User = "",
+    password: cloud_init.Password = None,
+    packages: cloud_init.Packages = None,
     user_data: vm_fields.UserData = None,
     platform: Annotated[
         PlatformWish | None,
@@ -243,6 +247,9 @@ async def update(
     applied the change, and reports what is still pending, such as a restart. Repeat the command to
     retry a change that has failed.
 
+    --ssh-key, --user, --password, --packages and --user-data together replace all of the VM's
+    user-data, which a rebuild installs.
+
     Examples:
         blixard vm update web1 --vcpus 4 --memory 8GiB
         blixard vm update db1 --add-label owner=dba --remove-label trial
@@ -267,7 +274,7 @@ async def update(
         nics=_requested_nics(nic, no_nics),
         network_config="" if no_network_config else None,
         disks=disks(volume) if volume or no_volumes else None,
-        user_data=user_data,
+        user_data=cloud_init.build_user_data(name, user_data, ssh_key, password, packages, user),
         placement=PlacementSpec() if anywhere else vm_fields.placement(*place_options),
         protect=replication_views.replication_settings(copies, copy_every),
         **vm_fields.setting_values(settings),

@@ -192,7 +192,11 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     if is_needed(state, disk) or (vm and disks_at_risk_reason(state, vm)):
         return "keep the old disk until the VM's current disks are known to be intact"
     if disk.is_root_only:
-        return f"if the VM will not return to this disk, run 'blixard vm old-disk delete {disk.id}'"
+        undo = f". To return to the disk instead, recover the VM with --old-disk {disk.id}"
+        return (
+            f"if the VM will not return to this disk, run 'blixard vm old-disk delete {disk.id}'"
+            + (undo if vm and not disk.is_damaged else "")
+        )
     remedy = (
         "save the data that you need from the files in 'blixard vm old-disk list', then run "
         f"'blixard vm old-disk delete {disk.id}'"

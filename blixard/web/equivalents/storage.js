@@ -136,7 +136,7 @@ function setImageRules({ rules, update_mask }) {
 }
 
 /** `context.is_new`: no volume has this name yet. @type {Mapping} */
-function applyVolume({ name, size_mib, tenant, pool, absent, deletion_protection }, { is_new }) {
+function applyVolume({ name, size_mib, tenant, pool, node, absent, deletion_protection }, { is_new }) {
   if (absent) {
     return {
       task: task("Delete the volume", name, "volume", { name, state: "absent" }),
@@ -150,10 +150,11 @@ function applyVolume({ name, size_mib, tenant, pool, absent, deletion_protection
       commands: [command("volume update", [name], { "deletion-protection": isOn, "no-deletion-protection": !isOn })],
     };
   }
-  if (pool && !is_new) {
+  if ((pool || node) && !is_new) {
+    const place = nonEmpty({ pool, node });
     return {
-      task: task("Move the volume", name, "volume", { name, pool }),
-      commands: [command("volume move", [name], { pool })],
+      task: task("Move the volume", name, "volume", { name, ...place }),
+      commands: [command("volume move", [name], place)],
     };
   }
   const shared = { size: size(size_mib), ...nonEmpty({ tenant: is_new && tenant, pool }) };

@@ -52,10 +52,10 @@ function clone({ spec, update_mask, state, clone_of, from_snapshot }) {
   };
 }
 
-/** `context.before`: the VM's current spec, if known. @type {Mapping} */
+/** `context.before`: the VM's current spec, if known. `context.account`: see `mapSpec`. @type {Mapping} */
 function update({ spec, update_mask, new_name, new_tenant }, context) {
   const { name } = spec;
-  const { options, flags } = mapSpec(spec, update_mask);
+  const { options, flags } = mapSpec(spec, update_mask, context.account);
   const commands = [];
   // The command keeps every placement rule that it is not given, so removing a rule takes a command of its own.
   const rules = nonEmpty(options.placement ? spec.placement : {});

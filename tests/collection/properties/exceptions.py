@@ -90,8 +90,8 @@ REPLACING = {
 NO_COMMAND = {
     "a token cannot be changed, so the module replaces it": "token.*",
     "only `image import` has the flag, and needs the content": "image.tenant image.metadata",
-    "only `vm create` has the flag, which applies to the first boot": "vm.user vm.ssh_keys "
-    "vm.password vm.packages vm.hostname vm.network_config vm.dns_servers vm.dhcp_identifier",
+    "only `vm create` has the flag, which applies to the first boot": "vm.hostname "
+    "vm.network_config vm.dns_servers vm.dhcp_identifier",
 }
 """The changes that no command makes."""
 

@@ -200,9 +200,9 @@ def image_rules(_cluster: WebCluster, _directory: Path) -> Rounds:
         yield [Case("image.rules", "/images", ["Rules"], fields, {"image_rules": rules})]
 
 
-@scenario("volume.create volume.resize volume.delete")
+@scenario("volume.create volume.resize volume.move volume.delete")
 def volumes(cluster: WebCluster, _directory: Path) -> Rounds:
-    for name in ("grown", "deleted"):
+    for name in ("grown", "deleted", "moved"):
         cluster.client.create_volume(name, 64)
 
     def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
@@ -213,6 +213,13 @@ def volumes(cluster: WebCluster, _directory: Path) -> Rounds:
     yield [
         case("volume.create", "new", "Create volume", new, {"seen_mib": 512, "tenant": "acme"}),
         case("volume.resize", "grown", grow, {"size_mib": "2"}, {"seen_mib": 2048}),
+        case(
+            "volume.move",
+            "moved",
+            ("Actions for moved", "Change the host"),
+            {"node": "n2"},
+            {"node": "n2"},
+        ),
         case("volume.delete", "deleted", delete, {"confirmation": "deleted"}, None),
     ]
 

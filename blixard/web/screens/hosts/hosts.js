@@ -90,7 +90,12 @@ const COLUMNS = [
 const WITNESS_COLUMNS = [
   { id: "name", label: "Witness", cell: (member) => member.name },
   { id: "state", label: "State", cell: (member) => html`<${State} value=${member.state} />` },
-  { id: "address", label: "Address", wide: true, cell: (member) => [member.address, ...member.standby_addresses].join(", ") },
+  {
+    id: "address",
+    label: "Address",
+    wide: true,
+    cell: (member) => [member.address, ...member.standby_addresses].join(", "),
+  },
   { id: "version", label: "Version", cell: (member) => member.version },
 ];
 

@@ -62,7 +62,7 @@ export function actionsOf(vm) {
       RecreateFirmwareDialog,
       true,
     ),
-    rebuild: off && opens("Rebuild", "restore", "VmService/RebuildVm", RebuildDialog, true),
+    rebuild: opens("Rebuild", "restore", "VmService/RebuildVm", RebuildDialog, true),
     clone: opens("Clone", "copy", "VmService/CloneVm", CloneDialog),
     rename: opens("Rename", "label", "VmService/RenameVm", RenameDialog),
     delete: opens("Delete", "delete", "VmService/DeleteVm", DeleteDialog, true),

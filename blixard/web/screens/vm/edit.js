@@ -1,8 +1,9 @@
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import { href, navigate } from "../../app/router.js";
-import { Card, ErrorState, Loaded, Page, useChange } from "../../components/index.js";
+import { Card, Checkbox, ErrorState, Loaded, Page, useChange } from "../../components/index.js";
 import { html } from "../../lib/html.js";
+import { useFirstBoot } from "./first-boot.js";
 import { VmForm } from "./form.js";
 import { updateRequest } from "./form-request.js";
 import {
@@ -35,18 +36,23 @@ function EditForm({ name, spec, revision, tenant, pending }) {
   const [before] = useState(spec);
   const [draft, setDraft] = useState(/** @type {Draft} */ (spec));
   const images = useCall("VmImageService/ListVmImages", {}).data?.images ?? [];
-  const edited = updateRequest(name, before, draft);
-  const request = edited ?? retryRequest(before, pending);
+  const [replacesUserData, setReplacesUserData] = useState(false);
+  const firstBoot = useFirstBoot(name, draft.nics);
+  // Empty fields leave the user-data as it is, because the API cannot show what they would replace.
+  const userData = replacesUserData ? firstBoot.userData : "";
+  const edited = updateRequest(name, before, userData ? { ...draft, user_data: userData } : draft);
+  const request = userData === undefined ? null : (edited ?? retryRequest(before, pending));
   const change = useChange({
     kind: "vm.edit",
     method: "VmService/ApplyVm",
     request,
     base: { spec, revision },
-    context: { before },
+    context: { before, account: userData ? firstBoot.account : undefined },
     dryRun: Boolean(request),
     summary: request
       ? !edited && "Saving tries the failed change again."
-      : "Nothing has changed yet. Only the settings that you change are saved.",
+      : (replacesUserData && firstBoot.problem) ||
+        "Nothing has changed yet. Only the settings that you change are saved.",
     success: (reply) => (reply.reboot_required ? `Saved. Restart ${name} to apply the changes` : `Saved ${name}`),
     onDone: () => navigate(href("vms", name)),
   });
@@ -55,6 +61,13 @@ function EditForm({ name, spec, revision, tenant, pending }) {
     <${VmForm} change=${change} confirm="Save" cancel=${href("vms", name)}>
       <${ResourcesSection} ...${props} />
       <${NetworkSection} ...${props} tenant=${tenant} />
+      <${Card} title="First boot (cloud-init)">
+        <div class="stack" aria-busy=${userData === undefined && !firstBoot.problem}>
+          <${Checkbox} label="Replace the SSH keys and all other user-data" name="replace_user_data" value=${replacesUserData}
+            onChange=${setReplacesUserData} hint="A guest that has booted reads them again only after a rebuild, or after cloud-init clean and a restart of the VM." />
+          ${replacesUserData && firstBoot.fields}
+        </div>
+      <//>
       <${NotesSection} ...${props} />
       <${IoLimitsSection} ...${props} />
       <${PlacementSection} ...${props} />

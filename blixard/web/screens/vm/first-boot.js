@@ -1,4 +1,4 @@
-// The cloud-init section of the form for a new VM.
+// The cloud-init section of the forms that create and edit a VM.
 import { useEffect, useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import { TYPING_PAUSE_MS } from "../../components/change/use-change.js";
@@ -28,7 +28,7 @@ function useGeneratedUserData(request) {
 }
 
 /**
- * Returns the section, the user-data, and the account for the equivalents. The user-data is undefined while it is
+ * Returns the section, its bare fields, the user-data, and the account for the equivalents. The user-data is undefined while it is
  * being generated, and if the input is invalid.
  * @param {string} name The VM's name.
  * @param {{network?: string}[]} [nics]
@@ -99,18 +99,22 @@ export function useFirstBoot(name, nics) {
       onChange=${setText}
     />
   `;
+  const fields = html`
+    <${Segmented} label="Configure the guest with" hideLabel options=${MODES} value=${mode} onChange=${setMode} />
+    ${mode === "account" ? accountFields : textField}
+  `;
   /** @param {Children} settings The fields that are not part of the user-data. */
   const section = (settings) => html`
     <${Card} title="First boot (cloud-init)">
       <div class="stack" aria-busy=${userData === undefined && !error}>
-        <${Segmented} label="Configure the guest with" hideLabel options=${MODES} value=${mode} onChange=${setMode} />
-        ${mode === "account" ? accountFields : textField}
+        ${fields}
         ${settings}
       </div>
     <//>
   `;
   return {
     section,
+    fields,
     problem: error && html`<${Notice} tone="danger" title="This change would fail">${errorText(error)}<//>`,
     userData: mode === "account" ? userData : text,
     account: hasAccount ? { user, ssh_keys: keys, packages, hasPassword: Boolean(password) } : undefined,

@@ -1,19 +1,58 @@
-// Gives a stopped VM a new root disk from another image.
+// Gives a VM a new root disk from another image.
 import { useState } from "preact/hooks";
+import { call } from "../../api/client.js";
+import { asApiError } from "../../api/errors.js";
 import { useCall } from "../../api/hooks.js";
-import { ChangeDialog, SelectField } from "../../components/index.js";
+import { href } from "../../app/router.js";
+import { ChangeDialog, SelectField, toast } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 
+/** @import { ChangeOptions } from "../../components/change/use-change.js" */
+
+const STOP_WAIT_SECONDS = 600;
+
+/**
+ * Stops the guest, rebuilds the VM and starts the guest again, as the CLI does. Closing the dialog does not abort
+ * these steps, because that would leave the VM stopped.
+ * @param {{name: string, image: string}} request
+ * @returns {NonNullable<ChangeOptions["run"]>}
+ */
+function rebuildRunning(request) {
+  const { name } = request;
+  return async ({ signal, report }) => {
+    try {
+      report({ text: `Shutting ${name} down` });
+      await call("VmService/StopVm", { name });
+      try {
+        await call("VmService/WaitVm", { name, conditions: ["stopped"], timeout_seconds: STOP_WAIT_SECONDS });
+        return await call("VmService/RebuildVm", request);
+      } finally {
+        // After a refusal, the guest runs again from the disk that it had.
+        await call("VmService/StartVm", { name });
+      }
+    } catch (thrown) {
+      if (signal.aborted) toast({ tone: "danger", title: "The rebuild failed", message: asApiError(thrown).message });
+      throw thrown;
+    }
+  };
+}
+
 /** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
-export function RebuildDialog({ vm: { name, image: current }, onClose }) {
+export function RebuildDialog({ vm: { name, state, image: current }, onClose }) {
   const [image, setImage] = useState("");
   const images = useCall("VmImageService/ListVmImages", {}).data?.images ?? [];
   const others = images.map((other) => `${other.name}:${other.version}`).filter((key) => key !== current);
+  const request = image ? { name, image } : null;
+  const restarts = !["stopped", "stopping", "failed"].includes(state);
   return html`<${ChangeDialog} kind="vm.rebuild" title=${`Rebuild ${name}`} confirm="Rebuild" danger dryRun
-    method="VmService/RebuildVm" request=${image ? { name, image } : null} typeToConfirm=${name}
-    summary="The VM gets a new root disk, and keeps its addresses, volumes and backups. The former root disk becomes an old disk, to which the VM can return."
+    method="VmService/RebuildVm" request=${request} run=${request && restarts ? rebuildRunning(request) : undefined} typeToConfirm=${name}
+    summary="The VM gets a new root disk, and keeps its addresses, volumes and backups. The former root disk becomes an old disk, to which the VM can return from its recovery points."
     success=${`Requested a new root disk for ${name}`} onClose=${onClose}>
     <${SelectField} label="New image" name="image" options=${[{ value: "", label: "Choose an image" }, ...others]}
       value=${image} onChange=${setImage} />
+    ${restarts && html`<p>The guest is shut down and started again. Keep this browser tab open until then.</p>`}
+    <p class="muted">
+      The new system gets the VM's stored SSH keys and user-data. To replace them, <a href=${href("edit-vm", name)} onClick=${onClose}>edit the VM</a> first.
+    </p>
   <//>`;
 }

@@ -14,6 +14,7 @@ import {
   openDialog,
   Page,
   SearchInput,
+  SelectField,
   State,
   Table,
   TextField,
@@ -25,6 +26,7 @@ import { html } from "../../lib/html.js";
 import { useSynced, useVolumes } from "../../store/cluster.js";
 import { TenantField } from "../access/tenant-field.js";
 import { PoolField } from "../pools/pool-field.js";
+import { useHostOptions } from "../vm/dialogs.js";
 
 /** @typedef {{volume: Schema<"Volume">, onClose: () => void}} VolumeDialogProps */
 
@@ -102,6 +104,12 @@ const COLUMNS = [
           icon: "edit",
           needs: APPLY,
           onSelect: () => openDialog(MoveDialog, { volume }),
+        },
+        !volume.attached_to && {
+          label: "Change the host",
+          icon: "migrate",
+          needs: APPLY,
+          onSelect: () => openDialog(HostDialog, { volume }),
         },
         {
           label: volume.deletion_protection ? "Allow deletion" : "Protect from deletion",
@@ -185,6 +193,17 @@ function MoveDialog({ volume, onClose }) {
     request=${request} success=${`Moving ${volume.name}`} onClose=${onClose}>
     <p>The volume moves to another storage pool in the background, also while a guest uses it.</p>
     <${PoolField} name="pool" value=${pool} onChange=${setPool} />
+  <//>`;
+}
+
+/** @param {VolumeDialogProps} props */
+function HostDialog({ volume: { name }, onClose }) {
+  const [node, setNode] = useState("");
+  const hosts = useHostOptions("Choose a host");
+  return html`<${ChangeDialog} kind="volume.move" title=${`Move ${name} to another host`} confirm="Move" dryRun method=${APPLY}
+    request=${node ? { name, node } : null} success=${`Moving ${name}`} onClose=${onClose}>
+    <p>The volume is copied in the background. A volume also moves by itself to the host of the VM that attaches it.</p>
+    <${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />
   <//>`;
 }
 
