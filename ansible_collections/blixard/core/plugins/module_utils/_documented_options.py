@@ -1081,6 +1081,7 @@ MODULES = {
         'state': {'type': 'str', 'default': 'present', 'choices': ['present', 'absent']},
         'size': {'type': 'str'},
         'pool': {'type': 'str'},
+        'node': {'type': 'str'},
         'deletion_protection': {'type': 'bool'},
         'tenant': {'type': 'str'},
         'wait': {'type': 'bool', 'default': True},
