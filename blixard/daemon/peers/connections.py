@@ -292,20 +292,6 @@ class PeerConnections:
         )
         return await self._calls.peers.unary(member_id, call)
 
-    async def call_peer_at(
-        self, node: str, address: str, request: Value, *, timeout_seconds: float
-    ) -> Value:
-        """Send a request to one address of another node, over gRPC and without a fallback."""
-        if not (member_id := self._member_id_of(node)):
-            raise BlixardError(Code.UNAVAILABLE, f"node {node} is not a member of the cluster")
-        endpoint = self.grpc_network.endpoint_at(member_id, address)
-        rpc = _METHOD_BY_REQUEST[type(request)]
-        return await endpoint.unary(rpc, request, timeout=timeout_seconds)
-
-    def address_in_use(self, node: str) -> str:
-        """Return the ``HOST:PORT`` at which this node currently reaches another node, or ''."""
-        return self.grpc_network.addresses.find(self._member_id_of(node))
-
     def set_peer_address(self, member: int, address: str) -> None:
         """Use this address for the member from now on."""
         _log.info(

@@ -27,16 +27,6 @@ class PeerPorts(PeerConnections, Protocol):
         """Send a request to another node, as this node, and return the reply."""
         ...
 
-    async def call_peer_at(
-        self, node: str, address: str, request: Value, *, timeout_seconds: float
-    ) -> Value:
-        """Send a request to one address of another node, over gRPC and without a fallback."""
-        ...
-
-    def address_in_use(self, node: str) -> str:
-        """Return the ``HOST:PORT`` at which this node currently reaches another node, or ''."""
-        ...
-
     def own_paths(self) -> MemberPaths | None:
         """Return how other nodes can reach this node through NAT, for the members table.
 

@@ -32,14 +32,6 @@ class NoPeers:
     async def call_peer(self, node: str, request: Value) -> Value:
         return await self.answer(node, request)
 
-    async def call_peer_at(
-        self, node: str, address: str, request: Value, *, timeout_seconds: float
-    ) -> Value:
-        return await self.answer(node, request)
-
-    def address_in_use(self, node: str) -> str:
-        return ""
-
     def own_paths(self) -> None:
         return None
 

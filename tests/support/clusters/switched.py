@@ -125,7 +125,7 @@ class SwitchedCluster:
             file = self.root / f"{name}.token"
             file.touch(mode=0o600)
             file.write_text(token)
-            own["cluster.join"] = f"{self.ip('n1', FIRST)}:7001"
+            own["cluster.join"] = f"{self.ip('n1', FIRST)}:8001"
             own["cluster.join_token_file"] = str(file)
         (self.root / name).mkdir(mode=0o711)
         daemon = self.daemons[name] = DaemonProcess(

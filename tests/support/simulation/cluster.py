@@ -31,7 +31,7 @@ from tests.support.simulation.host import SimulatedHost
 from tests.support.simulation.hypervisor import Hypervisor
 from tests.support.simulation.intervals import RAFT_TIMING, lengthen_intervals
 from tests.support.simulation.loop import current_process, running_loop
-from tests.support.simulation.network import Network
+from tests.support.simulation.network import STANDBY_SUFFIX, Network
 from tests.support.simulation.peers import ClientConnection, Listeners, Peers
 from tests.support.simulation.storage import LogWorker, Storage
 from tests.support.simulation.system import System
@@ -43,6 +43,7 @@ class SimulatedCluster(OperatedCluster):
 
     hosts: dict[str, SimulatedHost]
     settings: Mapping[str, object] = {"images.builtin_catalog": False}
+    has_standby_addresses = False
 
     def __init__(self, root: Path, patch: pytest.MonkeyPatch) -> None:
         self.system = System(root, patch)
@@ -99,9 +100,11 @@ class SimulatedCluster(OperatedCluster):
     ) -> dict[str, ProbeResult]:
         """A host's kernel answers the probes, even if its daemon is down."""
 
-        def is_up(name: str) -> bool:
+        def is_up(host: str) -> bool:
+            name = host.removesuffix(STANDBY_SUFFIX)
             has_power = name in self.hosts and self.hosts[name].has_power
-            return has_power and not self.network.is_cut(source.name, name)
+            is_cut = self.network.is_cut(source.name, name)
+            return has_power and not is_cut and self.network.passes(host)
 
         results = {address: ProbeResult(is_up(address.partition(":")[0])) for address in addresses}
         if not all(result.is_up for result in results.values()):

@@ -17,6 +17,7 @@ from blixard.services.base.call import Dispatcher
 from tests.support.clusters.operated import Host
 from tests.support.simulation.hypervisor import Domains, GuardService
 from tests.support.simulation.loop import Process, running_loop
+from tests.support.simulation.network import STANDBY_SUFFIX
 
 if TYPE_CHECKING:
     from tests.support.simulation.cluster import SimulatedCluster
@@ -30,11 +31,21 @@ class SimulatedHost(Host):
     def __init__(self, cluster: SimulatedCluster, name: str, patch: pytest.MonkeyPatch) -> None:
         super().__init__(cluster.root / name, patch)
         self.settings |= {"cluster.bind_address": f"{name}:7001", **cluster.settings}
+        if cluster.has_standby_addresses:
+            self.add_standby_address()
         self.cluster, self.domains = cluster, Domains(self)
         self.guard: GuardService | None = None
         self.is_shutting_down = False
         self.process = Process(name)
         self.process.end()
+
+    def add_standby_address(self) -> None:
+        """Connect the host to the second switch, from the next start of its daemon."""
+        self.settings |= {
+            "cluster.bind_address": "0.0.0.0:7001",
+            "cluster.advertise_address": f"{self.name}:7001",
+            "cluster.standby_addresses": [f"{self.name}{STANDBY_SUFFIX}:7001"],
+        }
 
     @property
     def has_power(self) -> bool:

@@ -15,6 +15,8 @@ from tests.support.simulation.loop import Process, current_process, running_loop
 T = TypeVar("T")
 KEEPALIVE_SECONDS = 6.0
 """The longest time until a process notices that its connection is broken."""
+STANDBY_SUFFIX = "-standby"
+"""Ends a host's name on the second switch."""
 _END = object()
 
 
@@ -25,6 +27,7 @@ class Network:
         self.latency = 0.0005
         self._loop = running_loop()
         self._cuts: list[set[str]] = []
+        self.failed_switch: int | None = None
         self._connections: dict[Callable[[], None], tuple[Process, Process]] = {}
 
     def connects(self, source: Process, target: Process) -> bool:
@@ -45,6 +48,21 @@ class Network:
     def repair(self, *hosts: str) -> None:
         """Undo one call of `cut`."""
         self._cuts.remove(set(hosts))
+
+    def fail_switch(self, switch: int | None) -> None:
+        """Turn off switch 0 (the preferred addresses), switch 1, or neither.
+
+        A connection does not know its switch, so a failure ends all connections between hosts.
+        """
+        self.failed_switch = switch
+        for on_break, (source, target) in list(self._connections.items()):
+            if switch is not None and len({source.host, target.host} - {""}) == 2:
+                self._connections.pop(on_break, None)
+                on_break()
+
+    def passes(self, address: str) -> bool:
+        """Return whether the switch of a cluster address works."""
+        return self.failed_switch != int(STANDBY_SUFFIX in address)
 
     def break_connections(self) -> None:
         """End the connections whose processes no longer reach each other."""

@@ -27,6 +27,7 @@ from blixard.security.operator_certificate import CertificateStatus
 from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.address_book import AddressBook
 from blixard.transport.calls import run_stream, run_unary
+from blixard.transport.strategy.addresses import AddressSelector
 from tests.support.clusters.in_process_hosts import FakeTunnels
 from tests.support.simulation.loop import current_process
 from tests.support.simulation.network import not_sent
@@ -86,6 +87,27 @@ class ClientConnection:
         return InprocTransport(dispatcher, dispatcher.unix_principal(0))
 
 
+class _Probe(ClientConnection):
+    """The `Endpoint` on which `AddressSelector` tests one address."""
+
+    def __init__(self, source: Peers, address: str) -> None:
+        super().__init__(source.host)
+        self._source, self._address = source, address
+
+    async def unary(self, method: Method, request: Value, **options: Any) -> Value:
+        network, peer = self._network, self._host.cluster.listening.get(self._address)
+        if (
+            peer is not None
+            and network.passes(self._address)
+            and network.connects(self._source.process, peer.process)
+            and not peer.process.is_paused
+        ):
+            await asyncio.sleep(2 * network.latency)
+            return request
+        await asyncio.sleep(options["timeout"])
+        raise not_sent(self._address)
+
+
 class Peers(PeerConnections):
     """Carries Raft messages and forwarded calls, in place of gRPC and QUIC."""
 
@@ -99,8 +121,13 @@ class Peers(PeerConnections):
         self._initial_addresses = {member.id: member.address for member in initial_members}
         self._missed_members = MissedMembers()
         self._tasks, self.on_removal, self.on_address_change, self.on_paths_change = [], [], [], []
-        self.address = node.settings.cluster.bind_address
-        self.addresses = AddressBook(self._address_of)
+        settings = node.settings.cluster
+        self.address = settings.advertise_address or settings.bind_address
+        self.addresses = AddressBook(self._address_of, self._standby_addresses_of)
+        self.selector = AddressSelector(
+            self.addresses, lambda _, address: _Probe(self, address), name_of=self._name_of
+        )
+        self.selector.on_switch.append(lambda member, _: self._connected.pop(member, None))
         self.record_address = self.addresses.record_announced
         self._connected: dict[int, Peers] = {}
         self.grpc_network, self._calls = self, SimpleNamespace(peers=self)
@@ -110,11 +137,14 @@ class Peers(PeerConnections):
         self.image_transfers = ImageTransfers(self)
 
     async def open(self, network: DeferredNetwork, new_listener: object) -> None:
-        network.delegate = self.host.cluster.listening[self.address] = self
+        network.delegate = self
+        for address in (self.address, *self._node.settings.cluster.standby_addresses):
+            self.host.cluster.listening[address] = self
         self._spawn(self._find_missed_members(), "missed members")
 
     async def close(self) -> None:
         await cancel_all(*self._tasks)
+        await self.selector.close()
 
     def serve(self, router: Dispatcher) -> None:
         """Do nothing, because forwarded calls use the dispatcher of the clients."""
@@ -181,12 +211,19 @@ class Peers(PeerConnections):
         return replace(call, entry_node=self.host.name, on_accepted=None, backups=None)
 
     async def _call(self, to: int, handler: Callable[[Peers], Any]) -> Any:
+        if not self._network.passes(self.addresses.find(to)):
+            await self.selector.verify(to, max_age=0.0, timeout_seconds=None)
         if (peer := self._find(to)) is None:
             await asyncio.sleep(self._network.latency)
             raise not_sent(self._name_of(to))
         return await self._network.call(peer.process, partial(handler, peer))
 
     def _find(self, member: int) -> Peers | None:
+        # To save CPU time, the addresses are checked only if a switch has failed.
+        has_failed = self._network.failed_switch is not None
+        is_checked = has_failed or self.addresses.standby_addresses_in_use()
+        if is_checked and not self._network.passes(self.selector.use(member)):
+            return None
         peer, own = self._connected.get(member), self._identity
         if peer is None or not self._network.connects(self.process, peer.process):
             peer = self._connect(member)

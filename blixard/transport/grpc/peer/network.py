@@ -99,7 +99,7 @@ class PeerNetwork:
         self._on_failure = on_failure
         self._has_recent_join = peers.has_recent_join
         self.addresses = AddressBook(peers.address, peers.standby_addresses)
-        self.selector = AddressSelector(self.addresses, self.endpoint_at, name_of=peers.name)
+        self.selector = AddressSelector(self.addresses, self._endpoint_at, name_of=peers.name)
         self._channels = Channels(
             identity,
             incarnation=incarnation,
@@ -168,14 +168,6 @@ class PeerNetwork:
     def advertise(self, address: str) -> None:
         """Advertise a new address for this node, starting with the next call."""
         self._channels.advertise(address)
-
-    def endpoint_at(self, member: int, address: str) -> GrpcClient:
-        """Return an endpoint that calls a node at this address only, as this node."""
-        self._channels.close_unlisted(member, (address, *self.addresses.candidates(member)))
-        channel = self._channels.connection_at(member, address).channel
-        return GrpcClient.from_channel(
-            channel, address, caller="", metadata=self._channels.metadata
-        )
 
     def connect_to(self, members: Sequence[int]) -> None:
         """Connect to nodes now, so that they notice immediately that this node is up again."""
@@ -251,6 +243,13 @@ class PeerNetwork:
                 on_failure=self._on_failure,
             )
         return sender
+
+    def _endpoint_at(self, member: int, address: str) -> GrpcClient:
+        self._channels.close_unlisted(member, self.addresses.candidates(member))
+        channel = self._channels.connection_at(member, address).channel
+        return GrpcClient.from_channel(
+            channel, address, caller="", metadata=self._channels.metadata
+        )
 
     def _wake_sender(self, member: int, has_failed: bool) -> None:
         if (sender := self._senders.get(member)) is not None:

@@ -64,6 +64,7 @@ class World(SimulatedCluster):
         "consensus.snapshot_every_entries": 200,
         "vm.fake_devices": ["usb:0529:0001:A1"],
     }
+    has_standby_addresses = True
 
     def __init__(self, root: Path, patch: pytest.MonkeyPatch, seed: int, variant: Variant) -> None:
         roles = {f"node{number}": role for number, role in enumerate(SHAPES[variant.shape], 1)}

@@ -79,7 +79,7 @@ cluster:
       type: list
       elements: dict
     members:
-      description: The members, with their role, state, peer ID and relays.
+      description: The members, with their role, state, address, standby addresses, peer ID and relays.
       type: list
       elements: dict
     vms:

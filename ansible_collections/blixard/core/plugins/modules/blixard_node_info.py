@@ -136,7 +136,8 @@ nodes:
         leads: true
         votes: true
         missing_entries: 0
-        address: node1:7002
+        address: 10.0.0.1:7002
+        standby_addresses: ["10.0.1.1:7002"]
         version: 0.8.0
     usage:
       description:

@@ -195,6 +195,19 @@ def lose_uplink(actor: Actor) -> None:
             actor.keep_fault(*((0, 5) if is_up or losses > 1 else (3, 25, 40)))
 
 
+@step(0.1)
+def fail_switch(actor: Actor) -> None:
+    """Turn off one of the two switches."""
+    network, switch = actor.world.network, actor.pick((0, 0, 0, 1))
+    has_standby = all(member.standby_addresses for member in actor.state.members.values())
+    require(has_standby and not actor.world.faulty)
+    actor.did(f"switch {switch + 1} is off")
+    with listed_in(actor.world.faulty, "switch"):
+        network.fail_switch(switch)
+        actor.keep_fault(*_OUTAGE_SECONDS)
+        network.fail_switch(None)
+
+
 @step(0.15)
 def jump_clock(actor: Actor) -> None:
     offsets = actor.world.system.clock_offsets

@@ -5,6 +5,7 @@ blixard_wheelhouse: ""
 blixard_index_url: ""
 blixard_settings: {}
 blixard_consensus: raft
+blixard_cluster_addresses: []
 blixard_witness: false
 blixard_without_majority: false
 blixard_guard: true

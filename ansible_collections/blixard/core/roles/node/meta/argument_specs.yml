@@ -56,6 +56,16 @@ argument_specs:
         choices: [raft, etcd]
         default: raft
         version_added: 0.9.0
+      blixard_cluster_addresses:
+        description:
+          - The IP addresses of this host at which other nodes reach it, one for each network and at most four.
+            The first is preferred, and the others are standby addresses. Set this for each host.
+          - The role derives C(cluster.advertise_address) and C(cluster.standby_addresses) from the list, and restarts
+            one daemon at a time after a change. With an empty list, the daemon detects one address.
+        type: list
+        elements: str
+        default: []
+        version_added: 0.19.0
       blixard_witness:
         description:
           - Set the host up as a witness, which votes but runs no VMs. Two hosts and a witness keep

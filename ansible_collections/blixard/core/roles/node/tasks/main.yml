@@ -41,6 +41,10 @@
     cache_valid_time: 3600
   when: blixard_needs_setup | bool or blixard_consensus == 'etcd' # the role etcd needs current package lists
 
+- name: Check the cluster addresses
+  ansible.builtin.include_tasks: cluster_addresses.yml
+  when: blixard_cluster_ips | length > 0
+
 - name: Synchronize the clock
   ansible.builtin.include_tasks: time.yml
   when: blixard_time_sync | bool

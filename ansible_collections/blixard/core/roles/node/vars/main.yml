@@ -109,11 +109,21 @@ blixard_on_etcd:
       ca_file: /etc/blixard/etcd/ca.pem
       cert_file: /etc/blixard/etcd/client.pem
       key_file: /etc/blixard/etcd/client.key
+# An address may have a prefix length, as in the variables of the role host_network.
+blixard_cluster_ips: "{{ blixard_cluster_addresses | blixard.core.as_list | map('regex_replace', '/[0-9]+$', '') }}"
+blixard_cluster_endpoints: >-
+  {{ blixard_cluster_ips | map('regex_replace', '^(.*:.*)$', '[\1]')
+     | product([(blixard_settings.cluster.bind_address | default(':7002')).rpartition(':')[2]]) | map('join', ':') }}
+blixard_with_addresses:
+  cluster:
+    advertise_address: "{{ blixard_cluster_endpoints | first }}"
+    standby_addresses: "{{ blixard_cluster_endpoints[1:] }}"
 blixard_all_settings: >-
   {{ (blixard_with_relay | combine(blixard_with_discovery, recursive=true)
       if blixard_relay_urls | blixard.core.as_list else {})
      | combine(blixard_with_certificate if blixard_tls_certificate or blixard_tls_key else {},
                blixard_with_oidc if blixard_oidc_issuer else {},
+               blixard_with_addresses if blixard_cluster_ips else {},
                {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
                {'backup': {'buckets': blixard_backup_bucket_files}} if blixard_backup_bucket_files else {},
                blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},

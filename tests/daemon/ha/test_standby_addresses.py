@@ -1,0 +1,42 @@
+"""Nodes with standby addresses keep their leases while a switch is off, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from blixard.model.replicated.members import MemberRole
+from tests.support.clusters.operated import OperatedCluster
+from tests.support.simulation.cluster import SimulatedCluster
+
+pytestmark = pytest.mark.slow
+
+
+async def test_guests_outlast_the_failure_of_each_switch(new_cluster: OperatedCluster) -> None:
+    cluster = new_cluster
+    if not isinstance(cluster, SimulatedCluster):
+        pytest.skip("test_failed_switch.py covers real daemons")
+    cluster.has_standby_addresses = True
+    cluster.hosts["node1"].add_standby_address()
+    await cluster.open()
+    await cluster.add_hosts("node2", "node3", role=MemberRole.VOTER)
+    await cluster.add_hosts("agent", role=MemberRole.AGENT)
+    await cluster.add_shared_pool()
+    await cluster.until(lambda: sum(lease.guard for lease in cluster.state.leases.values()) == 4)
+    for node in cluster.hosts:
+        options = "--image tiny --memory 64MiB --pool shared --ha restart"
+        await cluster.run(f"vm create on-{node} --node {node} {options}")
+    await cluster.until(lambda: all(vm.is_armed for vm in cluster.state.vms.values()))
+    await cluster.until(lambda: all(host.domains.active() for host in cluster.hosts.values()))
+    assert "node2:7001, node2-standby:7001" in await cluster.run("cluster status")
+
+    for switch in (0, 1):
+        cluster.network.fail_switch(switch)
+        for _ in range(70):
+            await asyncio.sleep(1)
+            assert all(host.domains.active() for host in cluster.hosts.values())
+        status = await cluster.run("status", code=None)
+        assert "link" in status
+        assert ("-standby" in status) is (switch == 1), status
+    assert all(vm.is_armed and vm.name == f"on-{vm.node}" for vm in cluster.state.vms.values())
