@@ -117,7 +117,8 @@ async def test_switch_that_is_off_for_five_minutes_fences_no_guest(
         expected = {name: cluster.address(name, SECOND) for name in cluster.names[1:]}
         in_use = await standby_addresses_in_use(cluster, "n1")
         assert in_use == (expected if switch == FIRST else {})
-        await until_problem_mentions(cluster, cluster.ip("n2", switch))
+        subnet = cluster.ip("n1", switch).rpartition(".")[0]
+        await until_problem_mentions(cluster, f"is down at {subnet}.")
         client = cluster.clients["a1"]
         operation = await client.migrate_vm("shared-n2", "n3", live=True)
         nodes["shared-n2"] = "n3"
