@@ -5,10 +5,13 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
+from blixard.model.replicated.records import VmRecord
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
+from blixard.state.failover import newest_replicas
+from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.firmware_state import (
     lost_firmware,
 )
@@ -37,6 +40,8 @@ async def recreate_vm_disk(
         body = ReplaceLostDisk(uuid=volume.uuid, volume=volume.name, new_uuid=new_uuid)
         return Decision(body=body if is_volume_lost(volume, vm) else None)
 
+    if decide(node_ctx.state).body is not None:
+        _require_reachable_replica(node_ctx.state, node_ctx.vm(request.name))
     if request.dry_run:
         ctx.dry_run(planned := decide(node_ctx.state).body)
         changed = planned is not None
@@ -45,3 +50,15 @@ async def recreate_vm_disk(
     return r.RecreateVmDiskReply(
         changed=changed, vm=views.vm(node_ctx.vm(request.name), node_ctx.state)
     )
+
+
+def _require_reachable_replica(state: ClusterState, vm: VmRecord) -> None:
+    """Refuse ahead of the rule, whose refusal advises a failover that would not work yet."""
+    replicas = newest_replicas(state, vm)
+    if replicas and unreachable_reason(state, replicas[0].node):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the blank replacement would overwrite the replica of VM {vm.name} on node "
+            f"{replicas[0].node}, which is unreachable: run 'blixard vm recover {vm.name}', once "
+            "that node is back, or discard the replica with --copies 0 --data-lost",
+        )

@@ -8,7 +8,13 @@ import pytest
 
 from blixard.hypervisor.fake import content
 from blixard.model.vm import DiskSpec
-from tests.daemon.replication.test_failover_and_restore import REPLICATED, Pair, pair
+from blixard.state.liveness import unreachable_since
+from tests.daemon.replication.test_failover_and_restore import (
+    REPLICATED,
+    Pair,
+    detect_failure_quickly,
+    pair,
+)
 from tests.support.remedies import advised_commands, find
 
 __all__ = ["pair"]
@@ -65,6 +71,17 @@ async def test_replica_is_preferred_and_never_overwritten(pair: Pair) -> None:
     assert "would overwrite the replica" in await pair.run("vm recreate-disk db --yes", 1)
     await follow_advice(pair)
     assert contents(pair) == expected
+
+
+async def test_refusal_names_the_unreachable_node_of_the_replica(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pair.vm("db", "node1", protect=REPLICATED)
+    await lose(pair, "")
+    detect_failure_quickly(monkeypatch)
+    await pair.stop_second()
+    await pair.until(lambda state: unreachable_since(state, "node2"))
+    assert "on node node2, which is unreachable" in await pair.run("vm recreate-disk db --yes", 1)
 
 
 async def test_modules_replace_a_lost_disk_once(pair: Pair) -> None:
