@@ -7,8 +7,9 @@ import shlex
 from collections.abc import Callable
 
 from blixard.cli.base.failures import USAGE
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.state.liveness import unreachable_since
+from blixard.state.vm.lost_disks import lost_disks
 from tests.support.remedies import advised_commands, find
 from tests.support.simulation import threads
 from tests.system.sim.cluster.actor import Actor, require, step
@@ -76,9 +77,23 @@ def _follow(actor: Actor, advice: str, current_advice: Callable[[], str]) -> Non
         # No advice can allow for a fault that the cluster has not noticed yet.
         require(all(unreachable_since(actor.state, node) for node in actor.world.faulty))
         if (refusal := _run(actor, line)) and current_advice() == advice:
+            require(not _protects_unnoticed_loss(actor, refusal))
             actor.world.fail("an advised command is refused", f"{advice}\n{line}\n{refusal}")
         require(not refusal)
     actor.did("followed the advice")
+
+
+def _protects_unnoticed_loss(actor: Actor, refusal: str) -> bool:
+    """Return whether a deletion was refused because of a lost disk that no problem lists yet.
+
+    A node looks for disks only before a start, and every ten minutes while the guest is off.
+    """
+    is_protection = actor.refusal and actor.refusal.reason == Reason.BEST_RECOVERY_POINT
+    return bool(is_protection) and any(
+        f"of VM {vm.name}," in refusal
+        for vm in actor.state.vms.values()
+        if vm.uuid in actor.world.data.losses.destroyed and not lost_disks(vm)
+    )
 
 
 def _run(actor: Actor, line: str) -> str:
