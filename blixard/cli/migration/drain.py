@@ -172,6 +172,8 @@ async def show_and_follow(
     :param empty_message: the message to print if no VM has to migrate.
     :raises BlixardError: if the operation fails.
     """
+    for note in reply.notes if session.is_text_output else ():
+        session.print_note(f"note: {note}")
     planned = reply.operation
     if planned is None:
         session.show_result(reply, empty_message)

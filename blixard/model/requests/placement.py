@@ -123,8 +123,10 @@ class PlanReply(Value, frozen=True):
     """The operation that was started or, if `changed` is false, was already in progress.
 
     In a dry run the operation has no ID. `operation` is None if there is nothing to do.
+    `notes` are the effects of a drain that, unlike `warnings`, also occur in a healthy cluster.
     """
 
     operation: Operation | None = None
     changed: bool = False
     warnings: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()

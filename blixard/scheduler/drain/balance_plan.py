@@ -69,12 +69,13 @@ def plan_rebalance(
     warnings = () if load is None else _unknown_load_warnings(state, load)
     if not steps:
         return BatchPlan(None, _violation_warnings(state) if load is None else warnings)
+    planned = build_operation(OperationKind.BALANCE_CLUSTER, steps, options)
     notes = (
         *warnings,
         *replica_warnings.plan_warnings(state, steps),
-        *migration_gap.plan_warnings(state, steps),
+        *migration_gap.plan_warnings(state, planned, steps),
     )
-    planned = replace(build_operation(OperationKind.BALANCE_CLUSTER, steps, options), notes=notes)
+    planned = replace(planned, notes=notes)
     return BatchPlan(c.BeginPlan(operation=planned), notes)
 
 

@@ -65,11 +65,12 @@ class VmMeasurement(NamedTuple):
 class BatchPlan(NamedTuple):
     """The command that starts a plan (None: nothing to do), and the plan's warnings.
 
-    The operation in the command has no ID yet.
+    The operation in the command has no ID yet. `notes` are the effects that need no attention.
     """
 
     body: c.BeginPlan | c.CordonNode | c.UncordonNode | None
     warnings: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)

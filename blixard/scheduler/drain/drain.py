@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.operation import OperationKind, Unmovable
+from blixard.model.operation import OperationKind, StepRecord, Unmovable
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.drain.batch import (
@@ -78,16 +78,10 @@ def plan_drain(
         why = f"{why}: VMs cannot migrate from an unreachable node"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     vms = vms_to_drain(state, node, all_vms=all_vms)
-    node_warnings = (
-        *_stopped_vm_warnings(state, node, all_vms),
-        *replica_warnings.cordon_warnings(state, node),
-        *coverage.drain_warnings(state, node),
-    )
+    node_warnings, notes = _node_findings(state, node, all_vms)
     if not vms:
-        cordoned = node in state.cordons
-        return BatchPlan(
-            None if cordoned else c.CordonNode(node=node, reason=reason), node_warnings
-        )
+        cordon = None if node in state.cordons else c.CordonNode(node=node, reason=reason)
+        return BatchPlan(cordon, node_warnings, notes)
     planned_state, steps, blockers = with_planned_migrations(state, vms, drained_node=node), [], []
     reasons: set[str] = set()
     for vm in vms:
@@ -102,15 +96,47 @@ def plan_drain(
     if blockers and unmovable is Unmovable.REFUSE:
         raise _drain_error(node, blockers, reasons)
     drain = build_operation(OperationKind.DRAIN_NODE, steps, options, unmovable)
-    notes = (
+    warnings = (
         *node_warnings,
+        *_locked_target_warnings(state, steps),
         *replica_warnings.plan_warnings(state, steps),
-        *migration_gap.plan_warnings(state, steps),
+        *migration_gap.plan_warnings(state, drain, steps),
         *tcp_paths.one_way_plan_warnings(state, node, steps),
         *_spare_capacity_warnings(planned_state, node),
     )
-    drain = replace(drain, source=node, message=reason, notes=notes)
-    return BatchPlan(c.BeginPlan(operation=drain), notes)
+    drain = replace(drain, source=node, message=reason, notes=warnings)
+    return BatchPlan(c.BeginPlan(operation=drain), warnings, notes)
+
+
+def _node_findings(
+    state: ClusterState, node: str, all_vms: bool
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the warnings and the notes that do not depend on the targets of the VMs."""
+    warnings, notes = [], []
+    lock = state.maintenance_lock
+    if lock is not None and lock.nodes and node not in lock.nodes:
+        warnings.append(
+            f"{lock.describe()}: do not take the host of {node} down until that maintenance has "
+            "ended"
+        )
+    elif lock is not None:  # probably the caller's own lock
+        notes.append(lock.describe())
+    warnings += _stopped_vm_warnings(state, node, all_vms)
+    warnings += replica_warnings.cordon_warnings(state, node)
+    notes += replica_warnings.kept_replica_notes(state, node)
+    findings = notes if coverage.is_routine_drain(state, node) else warnings
+    findings += coverage.drain_warnings(state, node)
+    return tuple(warnings), tuple(notes)
+
+
+def _locked_target_warnings(state: ClusterState, steps: list[StepRecord]) -> Iterator[str]:
+    locked = () if state.maintenance_lock is None else state.maintenance_lock.nodes
+    for target in locked:
+        if names := [step.name for step in steps if step.target == target]:
+            yield (
+                f"only node {target} can take {format_vm_names(names)}, and the owner of the "
+                "maintenance lock may take that node down: tell the owner, or wait"
+            )
 
 
 def _message_with_vm_name(vm: VmRecord, error: BlixardError) -> str:

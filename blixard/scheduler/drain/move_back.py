@@ -96,7 +96,7 @@ def plan_return(
     notes = (
         *stay_notes,
         *replica_warnings.plan_warnings(state, steps),
-        *migration_gap.plan_warnings(state, steps),
+        *migration_gap.plan_warnings(state, planned, steps),
     )
     planned = replace(planned, target=node, notes=notes)
     return BatchPlan(c.BeginPlan(operation=planned, uncordon=uncordons), notes)

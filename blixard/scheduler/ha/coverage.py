@@ -47,6 +47,17 @@ def host_loss_blocker(state: ClusterState, node: str, *, needs_voters: bool = Tr
     return ""
 
 
+def is_routine_drain(state: ClusterState, node: str) -> bool:
+    """Return whether the cluster keeps its quorum, and all other members are in service.
+
+    The findings of `drain_warnings` then follow from the cluster's size, so waiting would not help.
+    """
+    silent = (name for name in state.members if unreachable_since(state, name))
+    return keeps_quorum(state, node) and {*state.cordons, *shut_down_nodes(state), *silent} <= {
+        node
+    }
+
+
 def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
     """Yield warnings about how taking a node out of service weakens high availability."""
     vms = [vm for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART]

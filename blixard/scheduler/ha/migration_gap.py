@@ -11,9 +11,15 @@ from collections.abc import Iterable, Iterator
 from blixard.model.ha import HaMode
 from blixard.model.operation import MigrationWay, OperationRecord, PlannedWay, StepRecord
 from blixard.model.replicated.records import VmRecord
+from blixard.model.volume import MIB
 from blixard.scheduler.migration.estimate import estimate_migration, memory_bytes
 from blixard.scheduler.placement.replica_warnings import format_vm_names
 from blixard.state.cluster import ClusterState
+
+ASSUMED_BYTES_PER_SECOND = 100 * MIB
+"""The rate of a gigabit link, for a cluster that has not measured a migration yet."""
+ESTIMATE_MARGIN = 2
+"""A busy guest's memory is sent more than once."""
 
 
 def protected_seconds(vm: VmRecord) -> int | None:
@@ -44,10 +50,20 @@ def migration_warnings(state: ClusterState, operation: OperationRecord) -> Itera
     )
 
 
-def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
-    """Yield one warning for all live migrations of a drain or another multi-VM plan."""
-    vms = (state.vms[step.vm] for step in steps if step.way is PlannedWay.LIVE)
-    limits = {vm.name: limit for vm in vms if (limit := protected_seconds(vm)) is not None}
+def plan_warnings(
+    state: ClusterState, operation: OperationRecord, steps: Iterable[StepRecord]
+) -> Iterator[str]:
+    """Yield one warning for the live migrations of a multi-VM plan that probably take too long."""
+    estimate = estimate_migration(state, operation, total_bytes=0)
+    rate = estimate.bytes_per_second or ASSUMED_BYTES_PER_SECOND
+    limits = {}
+    for step in steps:
+        vm = state.vms[step.vm]
+        if step.way is not PlannedWay.LIVE or (limit := protected_seconds(vm)) is None:
+            continue
+        total_bytes = step.bytes or vm.spec.memory_mib * MIB
+        if estimate.seconds + ESTIMATE_MARGIN * total_bytes / rate > limit:
+            limits[vm.name] = limit
     if limits:
         yield (
             "replication pauses during a migration, so high availability may stop protecting "

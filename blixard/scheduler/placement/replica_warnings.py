@@ -23,14 +23,18 @@ def format_vm_names(names: Iterable[str]) -> str:
     return f"VM{'s' if len(ordered) > 1 else ''} {shown}"
 
 
-def cordon_warnings(state: ClusterState, node: str) -> Iterator[str]:
-    """Yield warnings about the replicas that stay on a cordoned or drained node."""
+def kept_replica_notes(state: ClusterState, node: str) -> Iterator[str]:
+    """Yield a note about the replicas that stay on a cordoned or drained node."""
     if vms := vms_replicated_on(state, node):
         yield (
             f"node {node} keeps its replicas of {format_vm_names(vm.name for vm in vms)}. A "
             f"failover to this node {_failover_requirement(state)} while the node is cordoned, "
             "and is impossible while its host is down"
         )
+
+
+def cordon_warnings(state: ClusterState, node: str) -> Iterator[str]:
+    """Yield a warning if a cordoned or drained node has a VM's last data."""
     if last := vms_with_last_replica_on(state, node):
         yield (
             f"node {node} may have the only remaining data of {format_vm_names(last)}: do not "

@@ -47,6 +47,8 @@ This outweighs all memory costs, but not `_SOFT_AFFINITY_COST`.
 """
 _SOFT_AFFINITY_COST = 10_000
 """Cost of violating a soft affinity rule. Outweighs all memory costs."""
+_MAINTENANCE_COST = 1_000_000
+"""Cost of a node that the owner of the maintenance lock may take down. Outweighs soft affinity."""
 _HARD_CONSTRAINT_COST = 10_000_000
 """Cost of violating a hard constraint. Outweighs all soft affinity rules."""
 _NOT_A_CANDIDATE = 1_000_000_000
@@ -211,7 +213,7 @@ def _one_way_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int
 def _constraint_costs(
     state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]
 ) -> Iterator[tuple[str, int]]:
-    """Yield the costs from volumes, cordons, affinity rules and labels."""
+    """Yield the costs from volumes, cordons, maintenance, affinity rules and labels."""
     if not vm.node:  # volumes follow a migrating VM, but draw a new VM to their data
         volumes = filter(None, (state.volumes.get(disk.volume) for disk in vm.spec.disks))
         yield from (
@@ -220,6 +222,8 @@ def _constraint_costs(
             if needs_copy(state, volume)
         )
     yield from zip(state.cordons, repeat(_HARD_CONSTRAINT_COST))
+    if state.maintenance_lock is not None:
+        yield from zip(state.maintenance_lock.nodes, repeat(_MAINTENANCE_COST))
     if vm.spec.placement == _UNCONSTRAINED:
         return
     for node, count in soft_affinity_counts(state, vm, migrating_vms).items():

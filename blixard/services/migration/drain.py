@@ -69,6 +69,7 @@ async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeR
     changed = await ctx.commit(decide) is not None
     state = ctx.node_ctx.state
     warnings = (
+        *replica_warnings.kept_replica_notes(state, request.name),
         *replica_warnings.cordon_warnings(state, request.name),
         *await compute(coverage.drain_warnings, state, request.name),
     )
@@ -163,18 +164,18 @@ async def _begin_batch(
     :param select_vms: returns the VMs that may have to migrate, which are measured first.
     """
     node_ctx, options = ctx.node_ctx, BatchOptions()
-    warnings: tuple[str, ...] = ()
+    planned = BatchPlan(None)
 
     def running_operation(state: ClusterState) -> OperationRecord | None:
         operation = active_batch(state)
         return operation if operation is not None and is_same_operation(operation) else None
 
     def decide(state: ClusterState) -> Decision:
-        nonlocal warnings
+        nonlocal planned
         if running_operation(state) is not None:
             return Decision(body=None)
-        body, warnings = plan(state, options)
-        return Decision(body=body)
+        planned = plan(state, options)
+        return Decision(body=planned.body)
 
     if (request.dry_run or ctx.stored_outcome() is None) and running_operation(
         node_ctx.state
@@ -190,14 +191,15 @@ async def _begin_batch(
     return r.PlanReply(
         operation=None if record is None else operation_view(record, state),
         changed=outcome is not None,
-        warnings=warnings,
+        warnings=planned.warnings,
+        notes=planned.notes,
     )
 
 
 async def _dry_run(ctx: CallContext, plan: Callable[[ClusterState], BatchPlan]) -> r.PlanReply:
     """Return the reply to a dry run. If another batch is running, warn instead of failing."""
     state, whole_state = ctx.node_ctx.state, ctx.node_ctx.state_machine.state
-    body, warnings = await compute_in_bulk(plan, state)
+    body, warnings, notes = await compute_in_bulk(plan, state)
     operation = body.operation if isinstance(body, c.BeginPlan) else None
     blocking = active_batch(state)
     if isinstance(body, c.BeginPlan) and blocking is not None:
@@ -209,6 +211,7 @@ async def _dry_run(ctx: CallContext, plan: Callable[[ClusterState], BatchPlan]) 
         operation=None if operation is None else operation_view(operation, state),
         changed=body is not None,
         warnings=warnings,
+        notes=notes,
     )
 
 

@@ -12,6 +12,7 @@ from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.model.errors import BlixardError, Code
+from blixard.model.maintenance import MaintenanceLock
 from blixard.model.operation import (
     MigrationWay,
     OperationKind,
@@ -276,3 +277,24 @@ def test_drain_accounts_for_disk_space() -> None:
     too_large = BatchOptions(measurements={**sizes, "u-a4": VmMeasurement(bytes=8 << 30)})
     with pytest.raises(BlixardError, match=r"VM a4: .*has 4 GiB of disk space .* VM needs 8"):
         plan_drain(state, "a", too_large)
+
+
+def test_drain_avoids_and_names_the_nodes_of_the_maintenance_lock() -> None:
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 2))
+    assert {step.target for step in steps(plan_drain(state, "a", BatchOptions())).values()} == {
+        "b",
+        "c",
+    }
+    state = replace(state, maintenance_lock=MaintenanceLock(owner="alice", nodes=("c",)))
+    planned = plan_drain(state, "a", BatchOptions())
+    assert {step.target for step in steps(planned).values()} == {"b"}
+    (warning,) = planned.warnings
+    assert warning.startswith("alice holds the maintenance lock for c: do not take the host of a")
+    assert plan_drain(state, "b", BatchOptions()).warnings
+    assert plan_drain(state, "c", BatchOptions())[1:] == (
+        (),
+        ("alice holds the maintenance lock for c",),
+    )
+
+    state = replace(state, cordons=HashTrieMap({"b": CordonRecord(node="b")}))
+    assert "only node c can take VMs a0, a1" in plan_drain(state, "a", BatchOptions()).warnings[-1]

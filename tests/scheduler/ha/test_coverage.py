@@ -16,6 +16,8 @@ from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, VmSpec, VmState
 from blixard.observability.metrics import Metrics
+from blixard.scheduler.drain.batch import BatchOptions
+from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.ha.coverage import drain_warnings
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.replication.targets import choose_replica_nodes
@@ -197,6 +199,20 @@ def test_drain_names_uncovered_vms_and_warns_about_the_quorum() -> None:
     large = HaCluster(5)
     large.add_vm()
     assert not list(drain_warnings(large.state, "n1"))
+
+
+def test_drain_of_a_healthy_cluster_of_three_has_notes_but_no_warnings() -> None:
+    cluster = HaCluster()
+    cluster.add_vm("a")
+    plans = {node: plan_drain(cluster.state, node, BatchOptions()) for node in ("n1", "n2", "n3")}
+    assert [plan.warnings for plan in plans.values()] == [(), (), ()]
+    assert any("does not cover VM a" in note for note in plans["n2"].notes)
+    cluster.commit(c.CordonNode(node="n3"))
+    assert "loses its quorum" in plan_drain(cluster.state, "n2", BatchOptions()).warnings[-1]
+    large = HaCluster(5)
+    large.add_vm("a")
+    large.commit(c.NoteSilence(node="n5", silent=True))
+    assert "one more voter" in plan_drain(large.state, "n4", BatchOptions()).warnings[-1]
 
 
 def test_a_tenants_plan_allows_for_the_vms_of_other_tenants() -> None:

@@ -7,8 +7,15 @@ import re
 from msgspec.structs import replace
 
 from blixard.model.ha import HaState
-from blixard.model.operation import MigrationWay, OperationRecord, PlannedWay, StepRecord
+from blixard.model.operation import (
+    MigrationWay,
+    OperationKind,
+    OperationRecord,
+    PlannedWay,
+    StepRecord,
+)
 from blixard.model.replicated import commands as c
+from blixard.scheduler.drain.batch import BatchOptions, build_operation
 from blixard.scheduler.ha.migration_gap import migration_warnings, plan_warnings
 from tests.scheduler.ha.test_unhealthy_hosts import status
 from tests.support.clusters.ha_model import HaCluster
@@ -53,10 +60,15 @@ def test_advised_max_loss_protects_a_replicated_vm_that_is_already_migrating() -
     assert cluster.seconds_until_failover()
 
 
-def test_drain_names_the_replicated_vms() -> None:
+def test_drain_names_the_replicated_vms_that_take_too_long() -> None:
     cluster = HaCluster()
     cluster.add_vm("a")
     cluster.add_pool_vm("b")
-    steps = [StepRecord(vm=name, name=name, way=PlannedWay.LIVE) for name in "ab"]
-    (warning,) = plan_warnings(cluster.state, steps)
+    cluster.add_vm("c")
+    steps = [
+        StepRecord(vm=name, name=name, way=PlannedWay.LIVE, bytes=gib << 30)
+        for name, gib in {"a": 16, "b": 16, "c": 2}.items()
+    ]
+    drain = build_operation(OperationKind.DRAIN_NODE, steps, BatchOptions())
+    (warning,) = plan_warnings(cluster.state, drain, steps)
     assert warning.endswith("protecting VM a during a migration of more than 90 s")

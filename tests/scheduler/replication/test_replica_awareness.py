@@ -86,8 +86,8 @@ def test_a_node_that_has_not_seen_its_removal_keeps_its_replicas(state: ClusterS
 
 
 def test_a_drain_and_the_status_name_the_replicas_on_a_node(state: ClusterState) -> None:
-    (warning,) = plan_drain(state, "n3", BatchOptions()).warnings
-    assert warning.startswith(
+    (note,) = plan_drain(state, "n3", BatchOptions()).notes
+    assert note.startswith(
         "node n3 keeps its replicas of VM web1. A failover to this node requires force"
     )
     failed = plan_drain(with_vm(state, report=FAILED), "n3", BatchOptions()).warnings

@@ -74,11 +74,11 @@ def _drain(client, params, check_mode, node):
     }
     if params["all_vms"]:  # older daemons lack this field
         request["all_vms"] = True
-    operation, changed, notes = _start_operation(client, DRAIN, request, params, check_mode)
+    operation, changed, warnings, notes = _start_operation(client, DRAIN, request, params, check_mode)
     if check_mode:
         migrates = any(step["way"] != "leave" for step in _steps(operation))
         changed = node["state"] == "active" or migrates or (changed and operation is None and bool(volumes))
-    result = _result(node, "drained", changed, "", operation, notes, params["reason"])
+    result = dict(_result(node, "drained", changed, "", operation, warnings, params["reason"]), notes=notes)
     if check_mode:
         expected = _estimate_message(operation) if operation else "no guest is running"
         result["msg"] = "{0} would be drained: {1}".format(name, expected)
@@ -108,8 +108,8 @@ def _activate(client, params, check_mode, node):
         return result
     # Uncordon and return the VMs in one call. Otherwise another playbook could migrate a VM home in between.
     request = {"name": name, "which": params["return_vms"], "uncordon": True}
-    operation, changed, notes = _start_operation(client, RETURN, request, params, check_mode)
-    result = _result(node, "active", changed or out, text, operation, notes)
+    operation, changed, warnings, _notes = _start_operation(client, RETURN, request, params, check_mode)
+    result = _result(node, "active", changed or out, text, operation, warnings)
     if not check_mode:
         result["node"] = _get_node(client, name)
     if operation and check_mode:
@@ -124,7 +124,7 @@ def _activate(client, params, check_mode, node):
 
 
 def _start_operation(client, method, request, params, check_mode):
-    """Start a multi-VM operation. Return the operation (or None), whether anything changed, and the warnings.
+    """Start a multi-VM operation. Return the operation (or None), whether anything changed, warnings and notes.
 
     Only one multi-VM operation runs at a time. With `wait`, attach to an equivalent running operation, or wait for a
     different operation to end.
@@ -141,7 +141,7 @@ def _start_operation(client, method, request, params, check_mode):
         other = running_multi_vm_operation(client) if waits else None
         if other is not None:
             if _is_same_operation(other, method, name):
-                return other, False, other["notes"]
+                return other, False, other["notes"], []
             wait_for(client, other, end)
             continue
         try:
@@ -153,8 +153,8 @@ def _start_operation(client, method, request, params, check_mode):
             refused = running_multi_vm_operation(client) is None
             continue
         operation = reply["operation"]
-        notes = [*reply["warnings"], *(operation["notes"] if operation else ())]
-        return operation, reply["changed"], list(dict.fromkeys(notes))
+        warnings = [*reply["warnings"], *(operation["notes"] if operation else ())]
+        return operation, reply["changed"], list(dict.fromkeys(warnings)), reply.get("notes", [])
 
 
 def _is_same_operation(operation, method, name):

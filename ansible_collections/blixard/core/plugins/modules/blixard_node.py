@@ -173,6 +173,12 @@ node:
         reserved_memory_mib: 0
         disk_mib: 476000
         free_disk_mib: 300120
+notes:
+  description: The effects of a drain that also occur in a healthy cluster, and so cause no warning.
+  returned: when a drain is planned or started
+  type: list
+  elements: str
+  version_added: "0.19.0"
 operation:
   description:
     - Last observed status of the operation that migrates the VMs. Null if no VM had to migrate.
