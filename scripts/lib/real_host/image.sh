@@ -8,7 +8,7 @@
 
 readonly OPT_SIZE=1G # of the second disk, which holds /opt
 readonly KERNEL_PACKAGES=(linux-image-amd64 udev kmod apparmor libpam-systemd procps e2fsprogs pciutils
-    nfs-kernel-server lvm2 thin-provisioning-tools ceph-common qemu-block-extra)
+    nfs-kernel-server lvm2 thin-provisioning-tools mdadm ceph-common qemu-block-extra)
 
 key_of_disk() {
     basename "$(layer base "$1")"
