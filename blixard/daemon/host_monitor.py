@@ -15,6 +15,7 @@ from blixard.backups.stores import BackupStores
 from blixard.config.settings import Settings
 from blixard.daemon.host.diagnostics import DiagnosticsCollector
 from blixard.daemon.host.doctor_loop import DoctorLoop
+from blixard.daemon.host.redundancy_loop import RedundancyLoop
 from blixard.daemon.node import Node
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.networks import gateway
@@ -44,6 +45,7 @@ class HostMonitor:
         self._doctor = DoctorLoop(
             DiagnosticsCollector(settings).run_doctor, settings.node.ignored_checks
         )
+        self._redundancy = RedundancyLoop(settings.node.ignored_checks)
         self._is_real_host = settings.vm.backend != "fake"
         self._runs_doctor = _runs_doctor(settings)
         self._gateway_bytes: dict[tuple[str, str], int] = {}
@@ -55,6 +57,7 @@ class HostMonitor:
             self._spawn(f"checks of backup store {store}", partial(self._stores.run, store))
         if self._is_real_host:
             self._spawn("checks of tap devices", partial(self._taps.run, backend))
+            self._spawn("checks of bonds and RAID arrays", self._redundancy.run)
             self._spawn("VXLAN probes", self._probes.run)
         if self._runs_doctor:
             self._spawn("host checks", self._doctor.run)
@@ -73,7 +76,7 @@ class HostMonitor:
             stalls=self._node.metrics.stalls.recent(),
             slow_flush_ms=self._node.flush_reports.slow_flush_ms(),
             log_disk=self._node.log_disk.describe(),
-            failed_checks=self._doctor.failed or (),
+            failed_checks=(*(self._doctor.failed or ()), *self._redundancy.failed),
             stores=tuple(self._stores.conditions.values()),
             browser_certificate_expires_at_ms=certificate.expires_at_ms,
             browser_certificate_error=certificate.error,

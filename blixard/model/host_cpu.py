@@ -10,6 +10,8 @@ NIC_MODELS_LEVEL = 19
 """The feature level from which nodes report `HostOffer.missing_nic_models`."""
 RUNNING_HARDWARE_LEVEL = 21
 """The feature level from which nodes report `HostOffer.vhost_features` and `VmReport.cpu`."""
+HOST_UUID_LEVEL = 23
+"""The feature level from which nodes report `HostOffer.host_uuid`."""
 
 
 class HostCpu(Value, frozen=True):
@@ -54,6 +56,7 @@ class HostOffer(Value, frozen=True):
     `missing_nic_models` are the values of `NicModel` that the host's QEMU was built without.
     `vhost_features` is the bit mask of the virtio features that the kernel's vhost-net supports;
     UNSET if the node does not use vhost-net, or before RUNNING_HARDWARE_LEVEL.
+    `host_uuid` is the UUID by which libvirt tells the hosts of a live migration apart.
     """
 
     machines: tuple[str, ...]
@@ -61,3 +64,4 @@ class HostOffer(Value, frozen=True):
     cpu_models: tuple[str, ...] | UnsetType = UNSET
     missing_nic_models: tuple[str, ...] | UnsetType = UNSET
     vhost_features: int | UnsetType = UNSET
+    host_uuid: str | UnsetType = UNSET

@@ -114,6 +114,8 @@ class Network(Value, frozen=True):
     """A cluster network as the API shows it. `vms` counts the VMs that the caller can see.
 
     :param unavailable: the reason of each node that cannot provide the network, by node.
+    :param degraded: the fault of each node that provides the network with a degraded bond or a
+        smaller MTU than another node, by node.
     """
 
     spec: NetworkSpec = NetworkSpec()
@@ -122,3 +124,4 @@ class Network(Value, frozen=True):
     vms: int = 0
     revision: int = 0
     unavailable: dict[str, str] = {}
+    degraded: dict[str, str] = {}

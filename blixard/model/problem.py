@@ -27,6 +27,8 @@ HOST_CHECKS = (
     "watchdog",
 )
 """The checks of ``blixard doctor`` whose findings become the problem ``host_check_failed``."""
+BOND_CHECK, RAID_CHECK, MTU_CHECK, BRIDGE_FIREWALL_CHECK = "bond", "raid", "mtu", "bridge-firewall"
+"""The checks that the daemon runs itself. `node.ignored_checks` can also name these."""
 
 
 class Severity(StrEnum):
@@ -64,6 +66,9 @@ class ProblemKind(StrEnum):
     NODE_DISK_LOW = "node_disk_low"
     NODE_MEMORY_LOW = "node_memory_low"
     HOST_CHECK_FAILED = "host_check_failed"
+    RAID_DEGRADED = "raid_degraded"
+    BOND_DEGRADED = "bond_degraded"
+    DUPLICATE_HOST_UUID = "duplicate_host_uuid"
     BMC_UNVERIFIED = "bmc_unverified"
     NODE_BELOW_BASELINE = "node_below_baseline"
     QEMU_OUTDATED = "qemu_outdated"
@@ -71,6 +76,7 @@ class ProblemKind(StrEnum):
     NODE_CORDONED = "node_cordoned"
     NETWORK_UNAVAILABLE = "network_unavailable"
     NETWORK_PATH_DOWN = "network_path_down"
+    NETWORK_MTU_MISMATCH = "network_mtu_mismatch"
     POOL_UNAVAILABLE = "pool_unavailable"
     POOL_UNSAFE_FOR_HA = "pool_unsafe_for_ha"
     POOL_DEGRADED = "pool_degraded"

@@ -274,6 +274,7 @@ def _details(network: Network) -> str:
         ("tenant", spec.tenant or "all"),
         ("nodes", ", ".join(spec.nodes) or "all"),
         *(("unavailable", f"{node}: {why}") for node, why in sorted(network.unavailable.items())),
+        *(("degraded", f"{node}: {why}") for node, why in sorted(network.degraded.items())),
         ("bridge", spec.bridge),
         ("VLAN", spec.vlan),
         ("trunk", spec.trunk),

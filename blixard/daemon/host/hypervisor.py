@@ -61,4 +61,5 @@ def configured_networks(settings: Settings) -> NetworkTable:
         uplinks=UplinkMonitor(
             Path(settings.node.data_dir) / "uplinks", settings.vm.isolated_bridges
         ),
+        ignored_checks=frozenset(settings.node.ignored_checks),
     )

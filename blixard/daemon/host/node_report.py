@@ -13,7 +13,7 @@ from blixard import __version__
 from blixard.config.settings import Settings
 from blixard.hypervisor.contract.backend import Backend, HostFacts
 from blixard.model.errors import BlixardError, Code
-from blixard.model.host_cpu import NIC_MODELS_LEVEL, RUNNING_HARDWARE_LEVEL
+from blixard.model.host_cpu import HOST_UUID_LEVEL, NIC_MODELS_LEVEL, RUNNING_HARDWARE_LEVEL
 from blixard.model.replicated.commands import (
     ADDRESSES_LEVEL,
     CPU_MODELS_LEVEL,
@@ -72,6 +72,8 @@ def record_for_level(record: NodeRecord, level: int) -> NodeRecord:
     :param level: the cluster's feature level, a version number for the features that all nodes
         support.
     """
+    if level < HOST_UUID_LEVEL and record.offer:
+        record = replace(record, offer=replace(record.offer, host_uuid=msgspec.UNSET))
     if level < RUNNING_HARDWARE_LEVEL and record.offer:
         record = replace(record, offer=replace(record.offer, vhost_features=msgspec.UNSET))
     if level < NIC_MODELS_LEVEL and record.offer:

@@ -43,6 +43,7 @@ from blixard.model.device import HostDevice
 from blixard.model.host_cpu import HostOffer, RunningCpu
 from blixard.model.image import ImageFormat
 from blixard.model.machine_layout import MachineLayout
+from blixard.model.replicated.health import BridgeLink
 
 __all__ = [
     "ACTIVE_STATES",
@@ -455,6 +456,9 @@ class Backend(
 
     async def lost_uplinks(self) -> dict[str, str]:
         """Return ``CAUSE: REMEDY`` for each network that no longer leads off this host."""
+
+    async def bridge_links(self) -> dict[str, BridgeLink]:
+        """Return the link of each network whose host bridge exists."""
 
     async def reattach_taps(self) -> dict[str, str]:
         """Attach the tap devices of running guests that have lost their bridge.

@@ -45,6 +45,7 @@ from blixard.model.device import HostDevice
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
+from blixard.model.replicated.health import BridgeLink
 from blixard.model.vm import BUILT_IN_NETWORKS
 
 MACHINE = "pc-q35-7.2"
@@ -154,6 +155,9 @@ class FakeDomains:
             for name in self._networks.names
             if name not in BUILT_IN_NETWORKS and not self.faults.has_uplink(name)
         }
+
+    async def bridge_links(self) -> dict[str, BridgeLink]:
+        return dict(self.faults.bridge_links)
 
     async def reattach_taps(self) -> dict[str, str]:
         return {}  # fake guests have no tap devices

@@ -8,6 +8,7 @@ import msgspec
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.errors import BlixardError
+from blixard.model.replicated.health import BridgeLink
 
 
 def _no_failure(operation: str, uuid: str) -> BlixardError | None:
@@ -54,6 +55,7 @@ class Faults(msgspec.Struct, kw_only=True):
     :param runs_old_qemu: True simulates a guest that was started before the host's QEMU upgrade.
     :param qemu_upgrades: no callback, but how often the host's QEMU has been replaced.
     :param vhost_features: no callback, but the features that the NICs of all active guests use.
+    :param bridge_links: no callback, but the link of each network, by name.
     :param lacks_traffic_control: True simulates a host that cannot limit the guest's network rate.
     """
 
@@ -70,4 +72,5 @@ class Faults(msgspec.Struct, kw_only=True):
     runs_old_qemu: Callable[[str], bool] = _no_guest
     qemu_upgrades: int = 0
     vhost_features: int = 0
+    bridge_links: dict[str, BridgeLink] = {}
     lacks_traffic_control: Callable[[str], bool] = _no_guest

@@ -195,6 +195,7 @@ class LibvirtBackend:
         self.sync_networks = host.sync_networks
         self.unavailable_networks = host.unavailable_networks
         self.lost_uplinks = host.lost_uplinks
+        self.bridge_links = host.bridge_links
         self.reattach_taps = host.reattach_taps
         self.list_foreign = adoption.list_foreign
         self.describe_foreign = adoption.describe_foreign

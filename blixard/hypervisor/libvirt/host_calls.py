@@ -21,9 +21,11 @@ from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
 from blixard.hypervisor.networks.availability import lost_uplinks, unavailable_networks
+from blixard.hypervisor.networks.bridge_links import bridge_links
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.hypervisor.networks.taps import detached_taps
 from blixard.model.device import HostDevice
+from blixard.model.replicated.health import BridgeLink
 
 
 @dataclass(frozen=True)
@@ -57,7 +59,9 @@ class HostCalls:
         return await in_thread(read_devices)
 
     async def survey_qemu(self) -> QemuSurvey:
-        return await in_thread(partial(survey_qemu, observing.RUNTIME_DIRECTORY))
+        survey = await in_thread(partial(survey_qemu, observing.RUNTIME_DIRECTORY))
+        restarts = self.client.connection.reconnections
+        return survey._replace(installation=survey.installation + restarts)
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
         sync = partial(cluster.sync, names=names, table=self.networks, owner=self.client.owner)
@@ -68,6 +72,9 @@ class HostCalls:
 
     async def lost_uplinks(self) -> dict[str, str]:
         return await in_thread(partial(lost_uplinks, self.networks))
+
+    async def bridge_links(self) -> dict[str, BridgeLink]:
+        return await in_thread(partial(bridge_links, self.networks))
 
     async def reattach_taps(self) -> dict[str, str]:
         if not (detached := await in_thread(detached_taps)):

@@ -8,11 +8,12 @@ from pathlib import Path
 from typing import Any
 
 from blixard.hypervisor.host.addresses import device_with_address
-from blixard.hypervisor.networks import links
+from blixard.hypervisor.networks import bridge_filter, links
 from blixard.hypervisor.networks.table import NetworkTable, colliding_route
 from blixard.hypervisor.networks.tools import find_program, query
 from blixard.model.errors import BlixardError
 from blixard.model.network import NetworkRecord, NetworkSpec
+from blixard.model.problem import BRIDGE_FIREWALL_CHECK
 from blixard.model.syntax.vlans import parse_vlans
 
 _INTERFACES = Path("/sys/class/net")
@@ -43,6 +44,7 @@ def unavailable_networks(table: NetworkTable) -> dict[str, str]:
             problems[name] = error.message
         if table.uplinks and (bridge := table.host_bridge(name)) and not problems[name]:
             problems[name] = table.uplinks.problem(bridge)
+    problems |= _firewall_problems(table, [name for name in problems if not problems[name]])
     return {name: problem for name, problem in sorted(problems.items()) if problem}
 
 
@@ -79,6 +81,27 @@ def vlan_problem(spec: NetworkSpec, devices: Devices) -> str:
                 f"{name} with {spec.bridge}.{vlan}{alternative}"
             )
     return ""
+
+
+def _firewall_problems(table: NetworkTable, names: list[str]) -> dict[str, str]:
+    if BRIDGE_FIREWALL_CHECK in table.ignored_checks:
+        return {}
+    bridges, networks = {}, table.cluster().by_name
+    for name in names:
+        record = networks[name].record if name in networks else None
+        if record is None or record.spec.is_plain_bridge:
+            bridges[name] = table.host_bridge(name)
+        elif not record.spec.trunk:  # The forward chains do not see frames with a VLAN tag.
+            bridges[name] = links.bridge_name(record.number)
+    try:
+        chains = bridge_filter.dropping_chains(set(bridges.values()))
+    except (BlixardError, OSError, ValueError, LookupError):  # an unreadable ruleset proves nothing
+        return {}
+    return {
+        name: bridge_filter.describe(bridge, chains[bridge])
+        for name, bridge in bridges.items()
+        if bridge in chains
+    }
 
 
 def _plain_bridge_problem(bridge: str) -> str:

@@ -83,6 +83,7 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
     :param cluster: returns the current cluster networks, which take precedence over `bridges`.
     :param security_groups: filters the interfaces of the VMs that are in security groups.
     :param uplinks: finds the host's bridges that have lost their uplink.
+    :param ignored_checks: the value of the setting ``node.ignored_checks``.
     """
 
     bridges: dict[str, str] = {}
@@ -91,6 +92,7 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
     cluster: Callable[[], ClusterNetworks] = ClusterNetworks
     security_groups: Enforcer = Enforcer()
     uplinks: UplinkMonitor | None = None
+    ignored_checks: frozenset[str] = frozenset()
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -22,6 +22,11 @@ _LOCAL_PORT = re.compile(r"bxu\d+|veth.*|v[be]-.*")
 """The ports of VLAN networks and of containers, which do not lead off the host."""
 
 
+def is_uplink(port: Path) -> bool:
+    """Return whether a bridge's port, given as its directory in sysfs, leads off the host."""
+    return not ((port / "tun_flags").exists() or _LOCAL_PORT.fullmatch(port.name))
+
+
 class UplinkMonitor:
     """Keeps an empty file in `directory` for each bridge that has had a working uplink.
 
@@ -85,7 +90,6 @@ class UplinkMonitor:
         with suppress(OSError):  # the bridge was just deleted
             for port in (self._interfaces / bridge / "brif").iterdir():
                 with suppress(OSError):  # the port was just deleted
-                    is_tap = (self._interfaces / port.name / "tun_flags").exists()
-                    if not (is_tap or _LOCAL_PORT.fullmatch(port.name)):
+                    if is_uplink(self._interfaces / port.name):
                         uplinks[port.name] = (port / "state").read_text().strip() == _FORWARDING
         return uplinks

@@ -40,6 +40,17 @@ class LinkFault(Value, frozen=True):
     lost_bytes: int = 0
 
 
+class BridgeLink(Value, frozen=True):
+    """The link of a network's host bridge to the other hosts.
+
+    :param mtu: the smallest MTU of the bridge and its uplinks; 0 if the node ignores that check.
+    :param degraded: why the link has lost its redundancy, or ''.
+    """
+
+    mtu: int = 0
+    degraded: str = ""
+
+
 class NodeHealth(Value, frozen=True):
     """The faults that a node has found on its host. The default value means that there are none.
 
@@ -60,6 +71,7 @@ class NodeHealth(Value, frozen=True):
     :param cut_peers: the members that answer another voter, but this node on no link.
     :param migration_address: no fault, but the address on a dedicated migration network that the
         other nodes are to probe.
+    :param bridge_links: the link of each network that has a host bridge, also without a fault.
     """
 
     hypervisor: str = ""
@@ -73,6 +85,7 @@ class NodeHealth(Value, frozen=True):
     link_faults: tuple[LinkFault, ...] | UnsetType = UNSET
     cut_peers: tuple[str, ...] | UnsetType = UNSET
     migration_address: str | UnsetType = UNSET
+    bridge_links: dict[str, BridgeLink] | UnsetType = UNSET
 
     @property
     def can_start_vms(self) -> bool:

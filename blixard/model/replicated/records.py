@@ -617,6 +617,11 @@ class NodeRecord(Value, frozen=True):
         return (self.offer.cpu_models or ()) if self.offer else ()
 
     @property
+    def host_uuid(self) -> str:
+        """The UUID that libvirt has for the node's host; '' if not reported."""
+        return (self.offer.host_uuid or "") if self.offer else ""
+
+    @property
     def shares_images(self) -> bool:
         """Whether the node serves images to other nodes and fetches images from them."""
         return self.image_sharing is not False

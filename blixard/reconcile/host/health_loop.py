@@ -30,6 +30,7 @@ from blixard.model.replicated.health import (
     LINKS_LEVEL,
     OUTDATED_QEMU_LEVEL,
     RESET_FACTS_LEVEL,
+    BridgeLink,
     LinkFault,
     NodeHealth,
     ReportHealth,
@@ -207,6 +208,7 @@ class HealthLoop:
             networks=recorded.networks if self._networks is None else self._offered(self._networks),
             has_foreign_guests=True if reports_guests else UNSET,
             outdated_qemu=self._own_outdated_guests(recorded) or UNSET,
+            bridge_links=await self._bridge_links(recorded) or UNSET,
         )
         return self._with_links(await self._with_uplinks(health), recorded)
 
@@ -230,6 +232,11 @@ class HealthLoop:
             return health
         losses = self._uplinks.losses
         return replace(health, lost_uplinks=tuple(lost) or UNSET, uplink_losses=losses or UNSET)
+
+    async def _bridge_links(self, recorded: NodeHealth) -> dict[str, BridgeLink]:
+        if self._backend is None or self._ports.state().level < LINKS_LEVEL:
+            return recorded.bridge_links or {}
+        return await self._backend.bridge_links()
 
     def _own_outdated_guests(self, recorded: NodeHealth) -> dict[str, int]:
         state = self._ports.state()
@@ -272,7 +279,9 @@ class HealthLoop:
         state, node = self._ports.state(), self._ports.node
         can_report = state.level >= NODE_HEALTH_LEVEL and node in state.nodes
         if can_report and health != health_of(state, node):
-            _log.warning(
+            recorded = health_of(state, node)
+            only_links = replace(health, bridge_links=recorded.bridge_links) == recorded
+            (_log.info if only_links else _log.warning)(
                 "the node's health has changed",
                 hypervisor=health.hypervisor or "ok",
                 data_disk=health.data_disk or "ok",

@@ -15,6 +15,7 @@ from blixard.model.replicated.resource_usage import taken
 from blixard.model.vm import Power
 from blixard.scheduler.faults import source_fault
 from blixard.scheduler.migration.emulated import lost_writes_warning
+from blixard.scheduler.migration.host_uuid import same_host_blocker
 from blixard.scheduler.migration.networks import (
     NetworkVerdict,
     check_networks,
@@ -280,6 +281,7 @@ def migration_objections(
         why = devices.live_migration_blocker(vm) or live_migration_blocker(
             vm, state.nodes[vm.node], target_node, state.platforms, outdated_qemu_version(state, vm)
         )
+        why = why or same_host_blocker(state.nodes[vm.node], target_node)
     else:
         why = start_blocker(vm, target_node, state.platforms)
     if why:

@@ -19,6 +19,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.yaml_text import dump
 from blixard.services.validation.networks import FIELDS, check_combination
 from blixard.state.cluster import ClusterState
+from blixard.state.network.links import degraded_nodes
 from blixard.state.network.usage import unavailable_nodes
 
 _ETHERNET_MTU = 1500
@@ -131,6 +132,7 @@ def _view(state: ClusterState, record: NetworkRecord, vm_counts: Counter[str]) -
         vms=vm_counts[spec.name],
         revision=record.revision,
         unavailable=unavailable_nodes(state, spec.name),
+        degraded=degraded_nodes(state, spec.name),
     )
 
 

@@ -2,11 +2,26 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 
-from blixard.model.problem import INTERNAL_ERROR_MINUTES, Problem, ProblemKind
+from blixard.model.problem import (
+    BOND_CHECK,
+    INTERNAL_ERROR_MINUTES,
+    RAID_CHECK,
+    Problem,
+    ProblemKind,
+)
+from blixard.scheduler.migration.host_uuid import NEW_HOST_UUID
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
+
+_OWN_KINDS = {BOND_CHECK: ProblemKind.BOND_DEGRADED, RAID_CHECK: ProblemKind.RAID_DEGRADED}
+"""With their own kinds, these findings cause a notification even while another check fails."""
+_SUMMARIES = {
+    ProblemKind.BOND_DEGRADED: "has a degraded bond",
+    ProblemKind.RAID_DEGRADED: "has a degraded RAID array",
+}
 
 
 def internal_errors(facts: Facts) -> Iterator[Problem]:
@@ -26,18 +41,39 @@ def internal_errors(facts: Facts) -> Iterator[Problem]:
 
 
 def failed_checks(facts: Facts) -> Iterator[Problem]:
-    """Report the findings of each node's periodic run of doctor."""
+    """Report the findings of each node's periodic checks."""
     for node, observed in facts.observations.items():
-        if checks := observed.failed_checks:
+        by_kind = defaultdict(list)
+        for check in observed.failed_checks:
+            by_kind[_OWN_KINDS.get(check.name, ProblemKind.HOST_CHECK_FAILED)].append(check)
+        for kind, checks in by_kind.items():
+            names = join_names({check.name for check in checks})
+            fault = _SUMMARIES.get(kind, f"fails checks: {names}")
+            check_name = names if kind in _SUMMARIES else "its check"
             yield Problem(
-                kind=ProblemKind.HOST_CHECK_FAILED,
+                kind=kind,
                 subject=f"node/{node}",
-                summary=f"the host of node {node} fails checks: "
-                + join_names({check.name for check in checks}),
+                summary=f"the host of node {node} {fault}",
                 detail="; ".join(check.message for check in checks),
                 remedy=f"on {node}: {'; '.join(check.remedy for check in checks)}. To accept a "
-                "finding, add its check to the setting node.ignored_checks",
+                f"finding, add {check_name} to the setting node.ignored_checks",
                 node=node,
+            )
+
+
+def duplicate_uuids(facts: Facts) -> Iterator[Problem]:
+    """Report each node that has the host UUID of an earlier node."""
+    first_by_uuid: dict[str, str] = {}
+    for name in sorted(facts.state.nodes):
+        uuid = facts.state.nodes[name].host_uuid
+        if uuid and (first := first_by_uuid.setdefault(uuid, name)) != name:
+            yield Problem(
+                kind=ProblemKind.DUPLICATE_HOST_UUID,
+                subject=f"node/{name}",
+                summary=f"VMs cannot migrate live between nodes {first} and {name}",
+                detail=f"libvirt has the host UUID {uuid} on both nodes",
+                remedy=f"on {name}, {NEW_HOST_UUID}. Guests keep running",
+                node=name,
             )
 
 

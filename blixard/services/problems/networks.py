@@ -1,4 +1,4 @@
-"""Finds the networks that some nodes cannot provide. Pure."""
+"""Finds the networks that some nodes cannot provide, or provide with another MTU. Pure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ from collections.abc import Iterator
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.services.problems.facts import Facts
+from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
+from blixard.state.network.links import smaller_mtus
 from blixard.state.network.usage import networks_on, unavailable_nodes
 
 
@@ -31,6 +33,26 @@ def unavailable(facts: Facts) -> Iterator[Problem]:
             detail=cause,
             remedy=facts.privileged(f"on {nodes[0]}, {repair}{alternative}"),
             node="" if more else nodes[0],
+            tenant=state.networks[name].spec.tenant if name in state.networks else "",
+        )
+
+
+def unequal_mtus(facts: Facts) -> Iterator[Problem]:
+    """Report each network whose host bridges differ in their MTU."""
+    state = facts.state
+    for name in {name for health in state.health.values() for name in health.bridge_links or ()}:
+        smaller, largest = smaller_mtus(state, name)
+        if not smaller:
+            continue
+        yield Problem(
+            kind=ProblemKind.NETWORK_MTU_MISMATCH,
+            subject=f"network/{name}",
+            summary=f"network {name} has an MTU below {largest} on {join_names(smaller)}, where "
+            "the guests' larger packets are dropped",
+            detail=join_reasons({node: f"MTU {mtu}" for node, mtu in smaller.items()}),
+            remedy="give the network's bridge and its uplinks the same MTU on all nodes. To accept "
+            f"the difference, add mtu to the setting node.ignored_checks on {join_names(smaller)}",
+            node=min(smaller) if len(smaller) == 1 else "",
             tenant=state.networks[name].spec.tenant if name in state.networks else "",
         )
 

@@ -81,6 +81,7 @@ class Connection:
         self._reconnect_task: asyncio.Task[None] | None = None
         self._handle: ConnectionHandle | None = None
         self._lost = asyncio.Event()
+        self.reconnections = 0
 
     async def open(self) -> None:
         """Connect, and stay connected until close().
@@ -160,6 +161,7 @@ class Connection:
             if dead_handle is not None and self._connect_thread is not None:
                 self._connect_thread.submit(dead_handle.close)
             self._handle = await self._reconnect()
+            self.reconnections += 1
             _log.info("reconnected to libvirt at %s", self._uri)
             self._on_connect()
 

@@ -12,6 +12,7 @@ from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.connection.errors import is_connection_lost
 from blixard.hypervisor.libvirt.host import qemu, vhost
 from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
+from blixard.hypervisor.libvirt.xml.text import from_xml
 from blixard.model.host_cpu import HostCpu, HostOffer
 
 ARCHITECTURE = "x86_64"
@@ -39,6 +40,7 @@ def query_offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | Non
         cpu_models=models,
         missing_nic_models=missing or UNSET,
         vhost_features=(accelerator is Accelerator.KVM and vhost.kernel_features()) or UNSET,
+        host_uuid=from_xml(capabilities).findtext("host/uuid") or UNSET,
     )
 
 

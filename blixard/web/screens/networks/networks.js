@@ -11,14 +11,17 @@ import { DELETE, DeleteDialog, NetworkDialog, SET } from "./dialogs.js";
 const muted = (text) => html`<span class="muted">${text}</span>`;
 
 /** @param {Network} network */
-function details({ spec, unavailable }) {
+function details({ spec, unavailable, degraded }) {
   const parts = spec.bridge
     ? [spec.bridge, spec.vlan && `VLAN ${spec.vlan}`, spec.trunk && `trunk ${spec.trunk}`]
     : [spec.subnet || "No subnet", spec.gateway && "gateway", `MTU ${spec.mtu}`];
   const problems = Object.entries(unavailable).map(
     ([host, reason]) => html`<div class="small text-warn" title=${reason}>Unavailable on ${host}</div>`,
   );
-  return html`${parts.filter(Boolean).join(", ")}${problems}`;
+  const limits = Object.entries(degraded).map(
+    ([host, reason]) => html`<div class="small text-warn" title=${reason}>Degraded on ${host}</div>`,
+  );
+  return html`${parts.filter(Boolean).join(", ")}${problems}${limits}`;
 }
 
 /** @type {Column<Network>[]} */

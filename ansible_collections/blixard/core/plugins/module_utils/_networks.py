@@ -49,6 +49,7 @@ def info(client: Client, params: dict) -> dict:
             "nodes": [node["name"] for node in nodes if name in node["networks"]],
             "missing_on": [node["name"] for node in nodes if name not in node["networks"]],
             "unavailable": cluster.get(name, {}).get("unavailable", {}),
+            "degraded": cluster.get(name, {}).get("degraded", {}),
         }
         for name in sorted({name for node in nodes for name in node["networks"]}.union(cluster))
         if not params["name"] or name == params["name"]

@@ -146,6 +146,10 @@ network:
       description: The reason of each node that has reported that it cannot provide the network, by node.
       type: dict
       version_added: "0.14.0"
+    degraded:
+      description: The fault of each node that provides the network with a degraded bond or a smaller MTU, by node.
+      type: dict
+      version_added: 0.19.0
 msg:
   description: A short summary.
   type: str

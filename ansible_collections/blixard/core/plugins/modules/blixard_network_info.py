@@ -79,6 +79,10 @@ networks:
       type: dict
       sample: {node3: the host has no bridge br0}
       version_added: 0.15.0
+    degraded:
+      description: The fault of each node that provides a cluster network with a degraded bond or a smaller MTU, by node.
+      type: dict
+      version_added: 0.19.0
 msg:
   description: A short summary.
   type: str
