@@ -87,9 +87,10 @@ make_host() {
     install -m 600 "$STATE/host_key" "$disk/etc/ssh/ssh_host_ed25519_key"
     install -m 600 "$STATE/key.pub" "$disk/root/.ssh/authorized_keys"
     if [ "$BARE" = yes ]; then
-        # The same setting as in fill_base. Installing the libvirt package keeps an existing file.
-        mkdir -p "$disk/etc/libvirt"
-        echo 'host_uuid_source = "machine-id"' >"$disk/etc/libvirt/libvirtd.conf"
+        if [ "$WITH_LIBVIRT" = yes ]; then # Undo the manual installation's setting, which is the role's job here.
+            mkdir -p "$disk/etc/libvirt"
+            sed '/^host_uuid_source/d' "$(layer base "$release")/etc/libvirt/libvirtd.conf" >"$disk/etc/libvirt/libvirtd.conf"
+        fi
         # The image has no package lists. Backdate the directory, or Ansible would consider the apt cache fresh.
         install -d -m 755 "$disk"/var{,/lib,/lib/apt,/lib/apt/lists}
         touch -d @0 "$disk/var/lib/apt/lists"

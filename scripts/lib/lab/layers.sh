@@ -128,7 +128,7 @@ fill_base() {
     add_packages "$root" "${HOST_PACKAGES[@]}"
     install -m 644 packaging/sysusers.d/blixard.conf "$root/usr/lib/sysusers.d/"
     chroot "$root" systemd-sysusers blixard.conf
-    # The hosts share a hardware UUID, and libvirt refuses to migrate between hosts with the same UUID.
+    # As in "Host UUID" of docs/getting-started/install.md.
     echo 'host_uuid_source = "machine-id"' >>"$root/etc/libvirt/libvirtd.conf"
     empty_caches "$root"
 }

@@ -18,7 +18,11 @@ DIRECTORY = Path(__file__).parent
 HOST_TESTS = DIRECTORY.parents[1] / "system/lab/test_host_advice.py"
 
 LAB = "../system/lab/test_host_problems.py"
+REAL_HOST = "../system/real_host/test_redundancy.py"
 TESTED_ELSEWHERE = {
+    "bond_degraded": f"{REAL_HOST}::test_cable_of_a_bond_is_plugged_in_again",
+    "raid_degraded": f"{REAL_HOST}::test_disk_of_an_array_is_replaced",
+    "duplicate_host_uuid": f"{LAB}::test_host_gets_its_own_uuid",
     "network_path_down": f"{LAB}::test_blocked_port_is_opened",
     "vm_nic_disconnected": f"{LAB}::test_guest_is_attached_to_its_recreated_bridge",
     "state_diverged": "cluster/test_state_check.py::test_leader_agent_and_witness_are_repaired",

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.health import BridgeLink
 from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.notifications import WebhookServer, shorten_timers
@@ -132,6 +133,47 @@ async def test_network_is_limited_to_the_nodes_with_its_bridge(cluster: Operated
     await cluster.run("network create dmz --bridge br0")
     data = await cluster.add_vm("web", "--nic network=dmz")
     await cluster.follow("network_unavailable", "network/dmz")
+    await cluster.assert_runs_with("web", data)
+
+
+async def test_smaller_mtu_is_raised(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.host.health_loop.INTERVAL_SECONDS", 0.2)
+    await cluster.add_hosts("node2")
+    await cluster.run("network create dmz --bridge br0")
+    first, second = (host.backend.faults.bridge_links for host in cluster.hosts.values())
+    first["dmz"], second["dmz"] = BridgeLink(mtu=1500), BridgeLink(mtu=1400, degraded="no link")
+    problem = await cluster.problem("network_mtu_mismatch", "network/dmz")
+    assert (problem.node, problem.detail) == ("node2", "node2: MTU 1400")
+    shown = await cluster.run("network show dmz")
+    assert "node2: no link, and the MTU is 1400 instead of 1500" in shown
+    second["dmz"] = first["dmz"]
+    await cluster.until_cleared(problem)
+    assert not (await cluster.client.network("dmz")).degraded
+
+
+async def test_equal_host_uuids_are_refused_until_libvirt_restarts_with_another(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def restart_libvirt(node: str, uuid: str) -> None:
+        backend = cluster[node].backend
+        backend._facts = replace(FACTS, offer=replace(FACTS.offer, host_uuid=uuid))
+        backend.faults.qemu_upgrades += 1
+
+    monkeypatch.setattr("blixard.reconcile.host.qemu_loop.INTERVAL_SECONDS", 0.2)
+    await cluster["node1"].restart()
+    data = await cluster.add_vm("web")
+    await cluster.add_hosts("node2")
+    for node in cluster.hosts:
+        restart_libvirt(node, "same")
+    problem = await cluster.problem("duplicate_host_uuid", "node/node2")
+    for command in ("vm migrate web --to node2 --dry-run", "node drain node1 --dry-run"):
+        assert "the same host UUID: on node2" in await cluster.run(command, code=None)
+    await cluster.run("vm migrate web --offline --dry-run")
+    restart_libvirt("node2", "other")
+    await cluster.until_cleared(problem)
+    await cluster.run("vm migrate web")
     await cluster.assert_runs_with("web", data)
 
 

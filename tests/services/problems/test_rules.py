@@ -13,6 +13,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.fake.domains import FACTS
 from blixard.model import standby
 from blixard.model.cluster import MemberClock, Role
 from blixard.model.data_version import UNVERSIONED
@@ -32,7 +33,7 @@ from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.devices import PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.ha import SetHaArmed
-from blixard.model.replicated.health import LinkFault, LinkRole, NodeHealth
+from blixard.model.replicated.health import BridgeLink, LinkFault, LinkRole, NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
@@ -85,6 +86,18 @@ def on_pool(world: World) -> None:
 def lose_bridge(world: World) -> None:
     world.commit(PutNetwork(spec=NetworkSpec(name="lan", bridge="br0")))
     world.report_health("n2", networks={"lan": "the host has no bridge br0: create the bridge"})
+
+
+def lower_mtu(world: World) -> None:
+    world.commit(PutNetwork(spec=NetworkSpec(name="lan", bridge="br0")))
+    for node, mtu in {"n1": 1500, "n2": 1400, "n3": 0}.items():
+        world.report_health(node, bridge_links={"lan": BridgeLink(mtu=mtu)})
+
+
+def share_host_uuid(world: World) -> None:
+    for name in ("n1", "n3"):
+        offer = replace(FACTS.offer, host_uuid="03000200-0400-0500-0006-000700080009")
+        world.put("nodes", name, replace(world.state.nodes[name], offer=offer))
 
 
 def unplug_device(world: World) -> None:
@@ -291,6 +304,12 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("internal_error", "node/n2", "support", [observe("n2", internal_errors=("drills",))]),
     ("host_check_failed", "node/n2", "on n2: install",
      [observe("n2", failed_checks=(FailedCheck("hook", "no hook", "install the hook"),))]),
+    ("bond_degraded", "node/n2", "add bond to the setting",
+     [observe("n2", failed_checks=(FailedCheck("bond", "no link", "check the cable"),))]),
+    ("raid_degraded", "node/n2", "on n2: replace",
+     [observe("n2", failed_checks=(FailedCheck("raid", "lacks a disk", "replace the disk"),))]),
+    ("duplicate_host_uuid", "node/n3", "on n3, set host_uuid", [share_host_uuid]),
+    ("network_mtu_mismatch", "network/lan", "ignored_checks on n2", [lower_mtu]),
     ("bmc_unverified", "node/n2", "bmc check n2",
      [put("bmcs", "n2", BmcRecord("n2", BmcSettings(), None, "1"))]),
     ("token_expiring", "token/7c", "revoke 7c", [token(400, 1)]),

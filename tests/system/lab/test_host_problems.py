@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterator
 
@@ -11,7 +12,9 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.libvirt.xml.network import cluster_network_name
 from blixard.hypervisor.networks.vxlan_probes import ROUND_SECONDS, SETTLING_ROUNDS
+from blixard.model.errors import BlixardError
 from blixard.model.network import NetworkSpec
+from blixard.model.operation import OperationState
 from blixard.model.problem import Problem
 from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
@@ -25,6 +28,9 @@ SECONDS = 240.0
 ADD_BRIDGE = ("ip", "link", "add", "br7", "up", "type", "bridge")
 FIREWALL = (
     "table inet site { chain input { type filter hook input priority 0; udp dport 4789 drop; }; }"
+)
+DROP_FORWARDED = (
+    "table inet docker { chain out { type filter hook forward priority 0; policy drop; }; }"
 )
 
 
@@ -92,6 +98,50 @@ def test_blocked_port_is_opened(env: LabEnvironment) -> None:
     assert "open UDP port 4789 on node1" in problem.remedy
     env.first.run("nft", "flush", "ruleset")
     until_cleared(env, problem)
+
+
+def test_host_gets_its_own_uuid(env: LabEnvironment) -> None:
+    def set_uuid(node: str, uuid: str) -> None:
+        settings = env.hosts[node].path("/etc/libvirt/libvirtd.conf")
+        settings.write_text(f'host_uuid = "{uuid}"\n')
+        env.hosts[node].run("systemctl", "restart", "libvirtd", seconds=SECONDS)
+
+    client = env.client()
+    for node in ("node1", "node2"):
+        set_uuid(node, "03000200-0400-0500-0006-000700080009")
+    spec = VmSpec(name="web", image=IMAGE, memory_mib=MEMORY_MIB)
+    client.create_vm(spec, power=Power.RUNNING, on_node="node1")
+    client.wait_vm("web", [WaitCondition.RUNNING], timeout_seconds=SECONDS)
+    problem = until_listed(env, "duplicate_host_uuid", "node/node2")
+    with pytest.raises(BlixardError, match="the same host UUID"):
+        client.migrate_vm("web", "node2", dry_run=True)
+    generate, restart = re.findall("'(.*?)'", problem.remedy)
+    assert restart == "systemctl restart libvirtd"
+    set_uuid("node2", env.hosts["node2"].run(*generate.split()).strip())
+    until_cleared(env, problem)
+    operation = client.wait_operation(client.migrate_vm("web", "node2").id, timeout_seconds=SECONDS)
+    assert operation.state is OperationState.COMPLETED, operation.message
+    client.delete_vm("web", force=True)
+
+
+def test_forward_policy_and_mtu_are_repaired(env: LabEnvironment) -> None:
+    client, host = env.client(), env.hosts["node3"]
+    for node in ("node2", "node3"):
+        env.hosts[node].run("ip", "link", "add", "br8", "up", "type", "bridge")
+    client.set_network(NetworkSpec(name="dmz", bridge="br8", nodes=("node2", "node3")))
+    host.run("ip", "link", "set", "br8", "mtu", "1400")
+    problem = until_listed(env, "network_mtu_mismatch", "network/dmz")
+    assert problem.summary in host.run("sh", "-c", "blixard doctor --no-probe; true")
+    host.run("ip", "link", "set", "br8", "mtu", "1500")
+    until_cleared(env, problem)
+
+    host.run("nft", DROP_FORWARDED)
+    problem = until_listed(env, "network_unavailable", "network/dmz")
+    assert problem.detail in host.run("sh", "-c", "blixard doctor --no-probe; true")
+    assert problem.detail in client.network("dmz").unavailable["node3"]
+    host.run(*re.findall("'(nft .*?)'", problem.remedy)[0].split())
+    until_cleared(env, problem)
+    host.run("nft", "delete table inet docker")
 
 
 def test_disabled_unit_is_found(env: LabEnvironment) -> None:

@@ -95,7 +95,7 @@ class Hosts:
         return f"/mnt/shared/{file.name}"
 
     def apt(self, host: str, arguments: str) -> str:
-        """Run apt-get. The lab's own libvirtd.conf would otherwise cause a prompt."""
+        """Run apt-get. The role's changes to libvirt's settings would otherwise cause a prompt."""
         options = "--yes --option Dpkg::Options::=--force-confold"
         output = self.run(
             host, f"DEBIAN_FRONTEND=noninteractive apt-get {options} {arguments} 2>&1"

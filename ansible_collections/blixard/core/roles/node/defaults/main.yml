@@ -37,6 +37,7 @@ blixard_backup_buckets: {}
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_nftables_forward_chain: inet filter forward
+blixard_accept_bridged_traffic: true
 blixard_ports: [7001, 7002, 7003, 7004, 8001]
 blixard_udp_ports: [7002]
 blixard_packages:

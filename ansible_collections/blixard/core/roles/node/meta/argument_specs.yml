@@ -316,6 +316,15 @@ argument_specs:
         type: str
         default: inet filter forward
         version_added: 0.17.0
+      blixard_accept_bridged_traffic:
+        description:
+          - Whether nftables, ufw and iptables accept the traffic across the bridges in C(blixard_networks),
+            C(blixard_host_network) and C(blixard_settings). That traffic passes the forward chain if the kernel module
+            C(br_netfilter) is loaded, as it is with Docker.
+          - Set V(false) if that chain filters the guests on purpose.
+        type: bool
+        default: true
+        version_added: 0.19.0
       blixard_ports:
         description: The TCP ports that clients and other nodes connect to.
         type: list

@@ -29,7 +29,7 @@
   ansible.builtin.include_tasks: hook.yml
   when: not blixard_witness | bool
 
-- name: Set up libvirt for live migration with native TLS
+- name: Set up libvirt for live migration
   ansible.builtin.include_tasks: migration.yml
   when: not blixard_witness | bool
 

@@ -28,3 +28,9 @@
 - name: Open the ports in ufw
   ansible.builtin.include_tasks: ufw.yml
   when: "blixard_firewall == 'ufw' or 'Status: active' in blixard_ufw.stdout | default('')"
+
+- name: Allow forwarding in iptables, which Docker uses
+  ansible.builtin.include_tasks: iptables.yml
+  when:
+    - blixard_firewall in ['auto', 'nftables'] and blixard_nat_bridge | length > 0 and not blixard_witness | bool
+    - "'Status: active' not in blixard_ufw.stdout | default('')" # ufw's rules are in the same chain

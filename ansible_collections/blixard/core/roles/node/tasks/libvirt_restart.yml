@@ -3,7 +3,7 @@
   ansible.builtin.import_tasks: libvirt_settings.yml
   diff: false # the check has shown the diff
 
-# libvirtd reads qemu.conf only when it starts. Guests keep running.
+# libvirtd reads its settings only when it starts. Guests keep running.
 - name: Restart libvirt
   ansible.builtin.import_tasks: libvirt_daemon.yml
   vars:

@@ -55,6 +55,23 @@
   changed_when: false
   check_mode: false
 
+# Prints the host's identity, and then each file with the state of the role's block. The operator's own setting wins.
+- name: Look for the operator's own setting of the host's UUID
+  ansible.builtin.command:
+    argv: "{{ ['sh', '-c', blixard_uuid_script, 'sh'] + blixard_libvirt_confs }}"
+    expand_argument_vars: false
+  vars:
+    blixard_uuid_script: |
+      echo "$(cat /etc/machine-id) $(uname -n)"
+      for file; do
+        [ -f "$file" ] || continue
+        own=$(sed --quiet '/^# BEGIN blixard/,/^# END blixard/d; /^\s*host_uuid/p' "$file")
+        if [ -n "$own" ]; then echo "absent $file"; else echo "present $file"; fi
+      done
+  register: blixard_uuid_facts
+  changed_when: false
+  check_mode: false
+
 - name: Check whether libvirt's settings are outdated
   ansible.builtin.import_tasks: libvirt_settings.yml
   check_mode: true
@@ -63,4 +80,4 @@
   ansible.builtin.include_tasks: service_locked.yml
   vars:
     blixard_service_change: {reason: restart of libvirt, tasks: libvirt_restart.yml}
-  when: blixard_qemu_conf_written is changed and not ansible_check_mode
+  when: (blixard_qemu_conf_written is changed or blixard_host_uuid_written is changed) and not ansible_check_mode

@@ -144,6 +144,13 @@ blixard_all_udp_ports: >-
   {{ (blixard_udp_ports | blixard.core.as_list('int')
       + ([4789] if blixard_has_vxlan | bool and not blixard_witness | bool else [])) | unique }}
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
+# With the kernel module br_netfilter, the traffic across these bridges passes the firewall's forward chain.
+blixard_accepted_bridges: >-
+  {{ (blixard_networks | blixard.core.as_list('dict') | map(attribute='bridge', default='') | list
+      + (blixard_settings.networks | default({})).values() | map(attribute='bridge', default='') | list
+      + blixard_host_network | default([]) | blixard.core.as_list('dict') | selectattr('type', 'eq', 'bridge')
+        | map(attribute='name') | list) | select | unique | sort
+     if blixard_accept_bridged_traffic | bool and not blixard_witness | bool else [] }}
 
 # The requested consensus engine, and the engines whose data is on the host.
 blixard_engine: >-
@@ -186,6 +193,9 @@ blixard_host_files:
 
 blixard_hook: /etc/libvirt/hooks/qemu.d/blixard
 blixard_qemu_conf: /etc/libvirt/qemu.conf
+blixard_libvirt_confs:
+  - "{{ blixard_qemu_conf | dirname }}/libvirtd.conf"
+  - "{{ blixard_qemu_conf | dirname }}/virtqemud.conf"
 blixard_migration_certificates: /etc/pki/qemu/blixard
 blixard_libvirt_guests: /etc/default/libvirt-guests
 
@@ -234,8 +244,13 @@ blixard_fingerprint:
       argv: [systemctl, show, "--property=LoadState,ActiveState,UnitFileState,NeedDaemonReload",
              blixardd, blixard-guard, chrony, ntpsec, openntpd, ntpd-rs, systemd-timesyncd]
     firewalls:
-      argv: [sh, -c, "systemctl is-active firewalld nftables; LC_ALL=C LANGUAGE=C ufw status"]
-      pattern: \bactive\b
+      argv:
+        - sh
+        - -c
+        - >-
+          systemctl is-active firewalld nftables; LC_ALL=C LANGUAGE=C ufw status;
+          command -v dockerd; iptables --wait --list-rules FORWARD
+      pattern: \bactive\b|/dockerd\b|-P FORWARD DROP
     clock:
       argv: [timedatectl, show, --property=NTPSynchronized]
     QEMU's group:
@@ -251,12 +266,14 @@ blixard_setup_paths:
   - "{{ [blixard_home, blixard_links | list, blixard_host_files.values() | list] }}"
   - "{{ [blixard_closed_stores, blixard_stores_unit | dirname, blixard_stores_unit] }}"
   - "{{ [blixard_hook | dirname, blixard_hook, blixard_libvirt_guests] }}"
-  - "{{ [blixard_qemu_conf, blixard_migration_certificates] }}"
+  - "{{ [blixard_qemu_conf, blixard_libvirt_confs, blixard_migration_certificates] }}"
   - "{{ [blixard_guard_unit, blixard_guard_unit ~ '.d', blixard_guard_unit ~ '.d/watchdog.conf'] }}"
   - /etc/blixard
   - /etc/blixard/blixard.toml
   - /etc/blixard/virtual-functions
   - /etc/group
+  - /etc/hostname
+  - /etc/machine-id
   - /etc/needrestart/conf.d/blixard.conf
   - /etc/passwd
   - /etc/systemd/system/blixard-host-services.target
