@@ -64,7 +64,7 @@ socket_name() {
     echo "lab-$(sha256sum "$STATE/host_key.pub" | cut -c 1-12)-%%h"
 }
 
-# A host's own name must resolve to its real address, because the node advertises that address to its peers.
+# Stands in for DNS.
 write_hosts() {
     local host
     echo "127.0.0.1 localhost"

@@ -35,7 +35,8 @@ iptables -A before -p icmp --icmp-type echo-request -j ACCEPT
 
 def nft(rules: str, policy: str = "drop", other: str = "") -> str:
     hook = f"type filter hook forward priority 0; policy {policy}"
-    return f"nft 'table inet site {{ chain other {{\n{other}\n}}\nchain out {{ {hook}; {rules}\n}}\n}}'"
+    chains = f"chain other {{\n{other}\n}}\nchain out {{ {hook}; {rules}\n}}"
+    return f"nft 'table inet site {{ {chains}\n}}'"
 
 
 DROPPING = {

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from blixard.client import Client
-from blixard.model.cluster import MemberState
 from blixard.model.operation import DataPath, DataPathChoice, OperationState, ReplicaUse
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
-from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials
+from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials, pair_of_hosts
 from tests.support.waiting import wait_until
 from tests.system.lab.moves.guest import boot_sector, boots, counts
 
@@ -23,39 +20,13 @@ pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOU
 NAME, WARM_UP = "counter", "warm-up"
 MIGRATIONS_MAX = 4
 """On these slow hosts, a timeout can make a migration fall back to the tunnel."""
-# The guest is emulated, because the hosts' own emulated KVM is not what this test is about.
-SETTINGS = """
-[cluster]
-advertise_address = "{address}:7002"
-
-[vm]
-accelerator = "tcg"
-"""
 
 
 @pytest.fixture
 def hosts(tmp_path: Path) -> Iterator[dict[str, RealHost]]:
-    """Two hosts in one cluster, by node name."""
-    first, second = RealHost(1), RealHost(2)
-    with ExitStack() as running:
-        for host in (first, second):
-            settings = tmp_path / f"{host.name}.toml"
-            settings.write_text(SETTINGS.format(address=host.address))
-            running.callback(host, "down")
-            host("up", str(settings))
-        # With one voter, a host that is slow to respond cannot cause an election.
-        token = first.run("blixard cluster token create --role learner")
-        second.run(f"echo '{token}' | blixard cluster join {first.address}:8001 --token-file -")
-        yield {first.name: first, second.name: second}
-        for host in (first, second):
-            print(host.run("journalctl --quiet --no-pager --lines 200 --unit blixardd"))
-
-
-def wait_for_members(client: Client, count: int) -> None:
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    while [member.state for member in client.members().members] != [MemberState.READY] * count:
-        assert time.monotonic() < deadline, client.members()
-        time.sleep(1)
+    """The guests are emulated. test_main_job.py migrates a guest on KVM."""
+    with pair_of_hosts(tmp_path, "tcg") as pair:
+        yield pair
 
 
 def wait_for_count(host: RealHost, uuid: str) -> str:
@@ -73,7 +44,6 @@ def test_a_vm_migrates_with_native_tls_under_apparmor(
     image = tmp_path / "counting.img"
     image.write_bytes(boot_sector())
     with hosts["host1"].client() as client:
-        wait_for_members(client, len(hosts))
         client.upload_image(image, "counting", "1")
         # A host's first guest takes so long to start that a migration could miss its deadline.
         guests = {NAME: "host1", WARM_UP: "host2"}
@@ -116,7 +86,6 @@ def test_a_migration_onto_a_replica_is_undone_and_completed_under_apparmor(
         protect=Protect(copies=1),
     )
     with hosts["host1"].client() as client:
-        wait_for_members(client, len(hosts))
         client.upload_image(image, "writing", "1")
         vm = client.create_vm(spec, power=Power.RUNNING)
         client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=900)

@@ -13,6 +13,7 @@ from tests.support.clusters.real_host import (
     STOP_NFS_SERVER,
     TIMEOUT_SECONDS,
     RealHost,
+    assert_confined_on_kvm,
     await_guest,
     denials,
     in_guest,
@@ -28,14 +29,6 @@ systemctl start nfs-server
 mkdir -p /mnt/nas
 mount -t nfs4 127.0.0.1:/srv/export /mnt/nas
 """
-
-
-def assert_confined_on_kvm(host: RealHost, name: str) -> None:
-    process = f"/proc/$(cat /run/libvirt/qemu/{name}.pid)"
-    assert "kvm-vcpu" in host.run(f"ls -l {process}/fd")
-    profile = host.run(f"cat {process}/attr/apparmor/current")
-    assert profile.startswith("libvirt-")
-    assert profile.endswith("(enforce)")
 
 
 def test_a_vm_runs_on_kvm_under_apparmor(host: RealHost, client: Client, vm: str) -> None:
