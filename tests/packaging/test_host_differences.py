@@ -112,6 +112,7 @@ def test_bridged_traffic_is_accepted_once_in_nftables_and_iptables(tmp_path: Pat
         blixard_host_network=[{"name": "br2", "type": "bridge"}, {"name": "bond0", "type": "bond"}],
     )
     (tmp_path / "nftables.conf").write_text(NFTABLES)
+    (tmp_path / "templates").symlink_to(ROLE / "templates")
     steps = (
         f"{OVERLAY}cp nftables.conf /etc/; nft -f /etc/nftables.conf; iptables -P FORWARD DROP",
         *(PLAY, PLAY, "iptables -S; ip6tables -S; nft list chain inet filter forward"),
