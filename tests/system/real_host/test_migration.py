@@ -24,7 +24,7 @@ MIGRATIONS_MAX = 4
 
 @pytest.fixture
 def hosts(tmp_path: Path) -> Iterator[dict[str, RealHost]]:
-    """The guests are emulated. test_main_job.py migrates a guest on KVM."""
+    """The guests are emulated, because these tests are about AppArmor and not about KVM."""
     with pair_of_hosts(tmp_path, "tcg") as pair:
         yield pair
 
