@@ -119,7 +119,8 @@ def test_bridged_traffic_is_accepted_once_in_nftables_and_iptables(tmp_path: Pat
         "nft -f /etc/nftables.conf; nft list chain inet filter forward",
     )
     output = run_isolated(tmp_path, "\n".join(steps))
-    assert [int(count) > 0 for count in re.findall(r"changed=(\d+)", output)] == [True, False]
+    first, second = re.findall(r"changed=(\d+)", output)
+    assert first != second == "0", output
     for bridge in ("br0", "br1", "br2"):
         assert output.count(f"\n-A FORWARD -i {bridge} -o {bridge} -j ACCEPT") == 2
         assert output.count(f'\tiifname "{bridge}" oifname "{bridge}" accept') == 2

@@ -33,6 +33,7 @@
       ansible.builtin.command:
         argv: [systemctl, start, blixard-forwarding.service]
       changed_when: true
-      when: >-
-        blixard_iptables_rules | map('regex_replace', '^(.+)$', '-A FORWARD \1 -j ACCEPT')
-        | reject('in', blixard_iptables.stdout_lines) | list | length > 0
+      when: blixard_listed_rules is not subset(blixard_iptables.stdout_lines)
+      vars:
+        blixard_listed_rules: >-
+          {{ blixard_iptables_rules | map('regex_replace', '^(.+)$', '-A FORWARD \1 -j ACCEPT') | list }}
