@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from blixard.hypervisor.host.redundancy import degraded_bond
+from blixard.hypervisor.networks.bonds import degraded_bond
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.hypervisor.networks.uplinks import is_uplink
 from blixard.model.problem import BOND_CHECK, MTU_CHECK
