@@ -7,7 +7,8 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from blixard.hypervisor.host.addresses import device_with_address
+import ifaddr
+
 from blixard.hypervisor.networks import bridge_filter, links
 from blixard.hypervisor.networks.table import NetworkTable, colliding_route
 from blixard.hypervisor.networks.tools import find_program, query
@@ -60,7 +61,7 @@ def lost_uplinks(table: NetworkTable) -> dict[str, str]:
     problems = {name: bridge_problem(bridge) for name, bridge in bridges.items() if bridge}
     tunnelled = [name for name, network in cluster.by_name.items() if network.record.vni]
     address = links.last_resolved(cluster.own_host) if tunnelled else None
-    if address is not None and (device := device_with_address(str(address))):
+    if address is not None and (device := _device_with_address(str(address))):
         problems |= dict.fromkeys(tunnelled, monitor.tunnel_problem(device))
     return {name: problem for name, problem in sorted(problems.items()) if problem}
 
@@ -80,6 +81,14 @@ def vlan_problem(spec: NetworkSpec, devices: Devices) -> str:
                 f"{name} takes the frames of VLAN {vlan} before they reach {spec.bridge}: replace "
                 f"{name} with {spec.bridge}.{vlan}{alternative}"
             )
+    return ""
+
+
+def _device_with_address(address: str) -> str:
+    """Return the name of the interface that has an address, or ''. Blocking."""
+    for adapter in ifaddr.get_adapters():
+        if any(address == (ip.ip if isinstance(ip.ip, str) else ip.ip[0]) for ip in adapter.ips):
+            return adapter.nice_name.partition(":")[0]  # An address label has the form eth0:1.
     return ""
 
 
