@@ -43,6 +43,10 @@ class BenchCluster(Protocol):
         """Return a member's client address."""
         ...
 
+    def pid(self, number: int) -> int:
+        """Return the PID of a running member."""
+        ...
+
     def kill(self, number: int) -> None:
         """Kill a member with SIGKILL."""
         ...
@@ -69,6 +73,10 @@ class BlixardCluster:
         self.address = running.address
         self.kill = running.kill
         self.start = running.start
+
+    def pid(self, number: int) -> int:
+        """See Side."""
+        return self._engines.pids[number]
 
     async def leader(self) -> int:
         """See Side."""
@@ -121,6 +129,10 @@ class EtcdCluster:
             for status in json.loads(output):
                 if status["Status"].get("leader") == status["Status"]["header"]["member_id"]:
                     return self._etcd.endpoints.index(status["Endpoint"])
+
+    def pid(self, number: int) -> int:
+        """See Side."""
+        return self._etcd.pids[number]
 
     def address(self, number: int) -> str:
         """See Side."""

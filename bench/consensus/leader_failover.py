@@ -3,6 +3,9 @@
 Each cluster has three members on loopback, with an election timeout of 1 s. A client keeps writing
 to both survivors, and the first acknowledged write stops the timer. Before the next kill, the
 killed member restarts and must acknowledge a write.
+
+Further rounds delay each flush of both survivors. A round without a write in `PATIENCE_SECONDS`
+counts as that time.
 """
 
 from __future__ import annotations
@@ -17,9 +20,13 @@ from contextlib import AsyncExitStack, suppress
 import grpc
 
 from bench.consensus.clusters import BenchCluster, Put, both_clusters
+from bench.consensus.slow_flushes import slow_flushes
 from bench.report import Progress, Report, Target
 
 SECONDS_MAX = 2.0
+FLUSH_SECONDS = (0.5, 1.2, 2.5)
+SLOW_SECONDS_MAX = 15.0
+PATIENCE_SECONDS = 30.0
 INTERVAL_SECONDS = 0.1
 """The interval between the client's attempts."""
 
@@ -34,13 +41,14 @@ OPTIONS = (
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
-    rounds = 5 if quick else 15
+    rounds, slow_rounds = (5, 3) if quick else (15, 5)
     with both_clusters() as (sides, etcd_version):
-        seconds = asyncio.run(_measure(sides, rounds, progress))
+        seconds = asyncio.run(_measure(sides, rounds, slow_rounds, progress))
     results: dict[str, object] = {}
     for name, timings in seconds.items():
         results[f"{name}_seconds_median"] = statistics.median(timings)
         results[f"{name}_seconds_max"] = max(timings)
+        results[f"{name}_rounds_without_write"] = timings.count(PATIENCE_SECONDS)
     return Report(
         name="raft_failover",
         runs=rounds,
@@ -53,33 +61,59 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 op="<=",
                 target=SECONDS_MAX,
             ),
+            *(
+                Target(
+                    what=f"the same with flushes of {flush} s, maximum",
+                    value=max(seconds[_series("raft", flush)]),
+                    op="<=",
+                    target=SLOW_SECONDS_MAX,
+                )
+                for flush in FLUSH_SECONDS
+            ),
         ),
     )
 
 
 async def _measure(
-    sides: Mapping[str, BenchCluster], rounds: int, progress: Progress
+    sides: Mapping[str, BenchCluster], rounds: int, slow_rounds: int, progress: Progress
 ) -> dict[str, list[float]]:
     seconds: dict[str, list[float]] = defaultdict(list)
     for side in sides.values():
         await _write_until_acknowledged(side, [await side.leader()])
-    for number in range(1, rounds + 1):
-        for name, side in sides.items():
-            leader = await side.leader()
-            side.kill(leader)
-            killed = time.perf_counter()
-            await _write_until_acknowledged(
-                side, [other for other in side.numbers if other != leader]
-            )
-            seconds[name].append(time.perf_counter() - killed)
-            side.start(leader)
-            await _write_until_acknowledged(side, [leader])
-        progress(f"round {number} of {rounds}: " + _format_latest(seconds))
+    for flush in (0.0, *FLUSH_SECONDS):
+        count = slow_rounds if flush else rounds
+        for number in range(1, count + 1):
+            latest = {
+                _series(name, flush): await _fail_over(side, flush) for name, side in sides.items()
+            }
+            for series, timing in latest.items():
+                seconds[series].append(timing)
+            timings = ", ".join(f"{series} {timing:.2f} s" for series, timing in latest.items())
+            progress(f"round {number} of {count}: {timings}")
     return seconds
 
 
-def _format_latest(seconds: Mapping[str, list[float]]) -> str:
-    return ", ".join(f"{name} {timings[-1]:.2f} s" for name, timings in seconds.items())
+def _series(name: str, flush_seconds: float) -> str:
+    return f"{name}_flush_{round(flush_seconds * 1000)}_ms" if flush_seconds else name
+
+
+async def _fail_over(side: BenchCluster, flush_seconds: float) -> float:
+    """Kill and restart the leader. Return the seconds from the kill to the next write."""
+    leader = await side.leader()
+    survivors = [other for other in side.numbers if other != leader]
+    async with AsyncExitStack() as stack:
+        if flush_seconds:
+            pids = [side.pid(number) for number in survivors]
+            await stack.enter_async_context(slow_flushes(pids, flush_seconds))
+        side.kill(leader)
+        killed, seconds = time.perf_counter(), PATIENCE_SECONDS
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_SECONDS):
+                await _write_until_acknowledged(side, survivors)
+            seconds = time.perf_counter() - killed
+    side.start(leader)
+    await _write_until_acknowledged(side, [leader])
+    return seconds
 
 
 async def _write_until_acknowledged(side: BenchCluster, numbers: Iterable[int]) -> None:

@@ -23,6 +23,8 @@ from functools import cache
 
 import structlog
 
+from blixard.fileio.priority import BULK_NICENESS
+
 _log = structlog.get_logger(__name__)
 
 IMAGE_USER = "blixard-img"
@@ -41,7 +43,8 @@ _ENVIRONMENT = {"MALLOC_ARENA_MAX": "1"}
 
 # A shell sets the umask, because uvloop rejects subprocess's `umask` argument. The shell would
 # export PWD, so PWD is unset.
-_UMASK_SCRIPT = 'umask 077 && unset PWD && exec "$@"'
+# The program must not inherit the daemon's protection from the OOM killer.
+_SETUP_SCRIPT = 'echo 0 2>/dev/null >/proc/self/oom_score_adj; umask 077 && unset PWD && exec "$@"'
 
 
 @dataclass(frozen=True)
@@ -150,7 +153,8 @@ class Sandbox:
 
     def _command_prefix(self, limits: Limits) -> tuple[str, ...]:
         prefix: tuple[str, ...] = (
-            *(_find_program("sh"), "-c", _UMASK_SCRIPT, "sh"),
+            *(_find_program("sh"), "-c", _SETUP_SCRIPT, "sh"),
+            *(_find_program("nice"), "-n", str(BULK_NICENESS)),
             _find_program("prlimit"),
             f"--cpu={limits.cpu_seconds}",
             f"--as={limits.memory_bytes}",

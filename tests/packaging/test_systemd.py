@@ -14,6 +14,7 @@ import pytest
 
 from blixard.daemon.host import facts as host
 from blixard.daemon.main import EXIT_CONFIG
+from blixard.fileio.priority import BULK_NICENESS
 from blixard.security.sandbox import IMAGE_USER
 
 PACKAGING = Path(__file__).parents[2] / "packaging"
@@ -182,3 +183,17 @@ def test_the_unit_waits_for_its_kernel_modules() -> None:
     for setting in ("Wants", "After"):
         assert modules <= {unit for key, units in lines if key == setting for unit in units.split()}
     assert ["RestartPreventExitStatus", str(EXIT_CONFIG)] in lines
+
+
+def test_bulk_work_has_neither_the_priority_nor_the_oom_score_of_the_daemon() -> None:
+    program = """
+import asyncio, os, pathlib
+from blixard.fileio.priority import lower_priority
+from blixard.security.sandbox import Sandbox
+(score := pathlib.Path("/proc/self/oom_score_adj")).write_text("900")  # lowering needs privileges
+print(asyncio.run(Sandbox(None).run("sh", ("-c", "nice; cat {}".format(score)))).stdout.decode())
+lower_priority()
+print(os.nice(0), score.read_text())
+"""
+    lowered = str(min(os.nice(0) + BULK_NICENESS, 19))
+    assert run(sys.executable, "-c", program).split() == [lowered, "0"] * 2

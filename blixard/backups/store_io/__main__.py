@@ -26,6 +26,7 @@ from blixard.backups.store_io.protocol import Connect
 from blixard.backups.store_io.server import serve
 from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
 from blixard.fileio import strict_paths
+from blixard.fileio.priority import lower_priority
 
 IDLE_SECONDS = 30.0
 
@@ -38,6 +39,7 @@ def main() -> None:
     # store.
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(signal_number, signal.SIG_IGN)
+    lower_priority()
     control = socket.socket(fileno=int(sys.argv[1]))
     decode = msgspec.msgpack.Decoder(Connect).decode
     poller = select.poll()

@@ -18,6 +18,7 @@ from blixard.daemon.host.node_report import record_for_level, retry_until_commit
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord, Outcome
+from blixard.scheduler.placement.host_reserve import rules_for_new_node
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
@@ -125,8 +126,12 @@ class NodeRegistration:
             )
         else:
             is_recorded = state.nodes.get(record.name) == compatible
-        if not is_recorded:
-            await self._propose(c.PutNode(node=compatible))
+        if is_recorded:
+            return
+        await self._propose(c.PutNode(node=compatible))
+        is_new = record.name not in state.nodes
+        if is_new and (rules := rules_for_new_node(self._state(), record.name)):
+            await self._propose(c.SetPlacementRules(rules=rules))
 
     async def _put_complete_record(self, record: NodeRecord) -> None:
         """Store more of the node's record as the feature level rises, until the record is complete.

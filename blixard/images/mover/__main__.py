@@ -14,11 +14,9 @@ import sys
 from blixard.dataplane.sidecar.confinement import confine
 from blixard.dataplane.sidecar.messages import receive_message
 from blixard.fileio import strict_paths
+from blixard.fileio.priority import lower_priority
 from blixard.images.mover import messages as m
 from blixard.images.mover.worker import Worker, lock_store
-
-NICENESS = 5
-"""Gives the mover about a third of the CPU weight of the daemon or a guest."""
 
 
 def main() -> None:
@@ -28,7 +26,7 @@ def main() -> None:
     # mover alike, but only the daemon should decide when the mover stops.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
-    os.nice(NICENESS)
+    lower_priority()
     control = socket.socket(fileno=int(sys.argv[1]))
     begin, files = receive_message(control, m.mover_decoder.decode)
     if isinstance(begin, m.Begin):

@@ -14,6 +14,7 @@ import os
 import sys
 
 from blixard.dataplane.sidecar.confinement import confine, switch_user
+from blixard.fileio.priority import lower_priority
 from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker import xz
 from blixard.images.unpacker.repacking import write_tar
@@ -23,6 +24,7 @@ from blixard.model.errors import BlixardError
 
 def main() -> None:
     """Drop privileges, run the job, and write the result to standard output."""
+    lower_priority()
     job = json.loads(sys.argv[1])
     if job["identity"] is not None:
         switch_user(*job["identity"])

@@ -11,6 +11,7 @@ from blixard.model.requests import AcquireMaintenanceLockRequest
 from blixard.state.activities.node_activities import shutdown_reason
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.links import describe_cut, largest_quorum
+from blixard.state.nodes.log_disks import slowest_needed_voter
 
 
 def plan_acquisition(
@@ -39,6 +40,7 @@ def plan_acquisition(
     if not request.allow_quorum_loss:
         _check_quorum(voters, nodes, down)
         _check_links(state, voters, nodes, down)
+        _check_log_disks(state, nodes, down)
     return AcquireMaintenanceLock(
         owner=request.owner,
         reason=request.reason,
@@ -91,5 +93,17 @@ def _check_links(state: ClusterState, voters: Set[str], nodes: Set[str], down: S
             Code.FAILED_PRECONDITION,
             f"the cluster would lose its quorum without {', '.join(sorted(voters & nodes))}, "
             f"because {describe_cut(state, remaining)} is down. Repair that link first",
+            reason=Reason.QUORUM_NEEDS_NODE,
+        )
+
+
+def _check_log_disks(state: ClusterState, nodes: Set[str], down: Set[str]) -> None:
+    """Refuse to make the quorum depend on a very slow disk, unless it already does."""
+    before, after = slowest_needed_voter(state, down), slowest_needed_voter(state, {*nodes, *down})
+    if after and after.is_critical and not (before and before.is_critical):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"leases could expire without {', '.join(sorted(nodes))}, because {after.describe()}. "
+            "Reduce the load on that disk or repair it first",
             reason=Reason.QUORUM_NEEDS_NODE,
         )

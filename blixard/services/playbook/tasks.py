@@ -12,6 +12,7 @@ from blixard.model.replicated.notifications import TargetRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import VolumeRecord
+from blixard.scheduler.placement.host_reserve import RESERVE_MIN_MIB, default_reserve_mib
 from blixard.scheduler.vm.create import check_boot_source
 from blixard.scheduler.vm.update import effective_power
 from blixard.services.network.service import default_mtu
@@ -74,8 +75,12 @@ class _PlayBuilder:
         self._play.tasks.append({"name": title, f"blixard.core.blixard_{module}": options})
 
     def _add_settings(self) -> None:
+        placement = spec_options(rules := self._state.placement_rules)
+        if default_reserve_mib(self._state.nodes.values()) != RESERVE_MIN_MIB:
+            # A new cluster on these hosts could reserve more, and then refuse some of the VMs.
+            placement["host_memory"] = convert.size(rules.host_memory_mib)
         groups = {
-            "placement": spec_options(self._state.placement_rules),
+            "placement": placement,
             "images": spec_options(self._state.image_rules),
         }
         if options := {name: rules for name, rules in groups.items() if rules}:

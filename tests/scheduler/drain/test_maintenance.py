@@ -8,6 +8,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.replicated.ha import ReleaseLease
+from blixard.model.replicated.log_disk import ReportFlushTime
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.requests import AcquireMaintenanceLockRequest
 from blixard.scheduler.drain.maintenance import plan_acquisition
@@ -77,3 +78,15 @@ def test_restored_state_has_no_lock() -> None:
     world = World()
     world.commit(AcquireMaintenanceLock(owner="alice"))
     assert restored(world.state).maintenance_lock is None
+
+
+def test_quorum_must_not_come_to_depend_on_a_very_slow_disk() -> None:
+    world = World()
+    world.commit(ReportFlushTime(slow_flush_ms=1200), "n2")
+    assert not refusal(world, nodes=("n1",))
+    world.commit(ReportFlushTime(slow_flush_ms=4000), "n2")
+    assert refusal(world, nodes=("n1",)) == Reason.QUORUM_NEEDS_NODE
+    assert not refusal(world, nodes=("n1",), allow_quorum_loss=True)
+    assert not refusal(world, nodes=("n2",))
+    world.commit(ReportFlushTime(slow_flush_ms=4000), "n3")
+    assert not refusal(world, nodes=("n2",)), "the slow disks can be replaced one at a time"

@@ -61,6 +61,11 @@ class Etcd:
                 env={"PATH": os.environ["PATH"]},
             )
 
+    @property
+    def pids(self) -> dict[int, int]:
+        """The PID of each running member."""
+        return {member: process.pid for member, process in self._processes.items()}
+
     def kill(self, member: int = 0) -> None:
         """Kill a member with SIGKILL."""
         process = self._processes.pop(member)
