@@ -113,7 +113,8 @@ class RaftStore:
             check_identity(directory, identity[0], expected)
         with translate_write_errors(directory):
             remove_old_files(directory)
-            finish_move(directory)
+            if not (directory / ENTRIES).is_dir():
+                finish_move(directory)
         snapshots = SnapshotDirectory.open(directory / STATES)
         newest = snapshots.newest.meta
         discard_stale(directory / INCOMING, newest.index)
