@@ -169,10 +169,14 @@ class NicSpec(Value, frozen=True):
     @property
     def on_link_gateways(self) -> tuple[str, ...]:
         """The gateways that are in none of the interface's subnets, and are not IPv6 link-local."""
-        subnets = [ip_interface(text).network for text in self.static_addresses or ()]
+        try:
+            subnets = [ip_interface(text).network for text in self.static_addresses or ()]
+            gateways = [ip_address(text) for text in self.gateways or ()]
+        except ValueError:
+            return ()  # The version gate also reads interfaces that have not been validated.
         return tuple(
             str(ip)
-            for ip in map(ip_address, self.gateways or ())
+            for ip in gateways
             if not (ip.version == 6 and ip.is_link_local) and not any(ip in net for net in subnets)
         )
 

@@ -70,7 +70,7 @@ _OTHER_FLAGS = {
     "--backups-from",
     Group.CPU_AND_MEMORY: "--platform",
     Group.STORAGE: "--volume --no-volumes --snapshot",
-    Group.NETWORK: "--nic --no-nics --network",
+    Group.NETWORK: "--nic --no-nics --no-network-config --network",
     Group.FIRST_BOOT: "--user --ssh-key --password --packages",
     Group.PLACEMENT: "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",

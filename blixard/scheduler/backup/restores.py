@@ -76,6 +76,8 @@ def adapt_spec(
     )
     if replaced_spec is not None and replaced_spec.static_ips:
         spec = replace(spec, dns_servers=replaced_spec.dns_servers)
+        if spec.static_ips and not replaced_spec.network_config:
+            spec = replace(spec, network_config="")  # It would override the static addresses.
     warnings += identity.copy_warnings(backup_spec, spec)
     if replaced_vm is None:
         warnings += static_addresses.copy_warnings(backup_spec, spec)

@@ -18,6 +18,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, NicSpec, WaitCondition
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.reported_addresses import reported_addresses
+from blixard.scheduler.backup.restores import adapt_spec
 from tests.services.vm.test_wait import refusal
 from tests.support.clusters.in_process_node import InProcessNode
 
@@ -83,6 +84,18 @@ async def test_static_addresses_replace_a_network_config(node: InProcessNode) ->
     )
     assert reply.reboot_required and "second start" in reply.warnings[0]
     assert b"192.0.2.21/24" in seed(node)["network-config"] and "vendor-data" in seed(node)
+    vm = node.vm("web1")
+    earlier = replace(vm.spec, network_config="version: 2", nics=(NicSpec("lan"),))
+    restored = adapt_spec(
+        node.state,
+        earlier,
+        "web1",
+        replaced_vm=vm,
+        keep_identity=False,
+        discs={},
+        used_volume_names=frozenset(),
+    ).spec
+    assert (restored.network_config, restored.static_ips) == ("", vm.spec.static_ips)
 
 
 async def test_a_single_address_can_have_a_gateway_outside_it(node: InProcessNode) -> None:
