@@ -23,7 +23,7 @@ from blixard.transport.strategy.link import Link, ProbeTimeouts
 
 CHECK_SECONDS = 2.0
 """The shortest time between two routine checks of the address in use."""
-CONFIRM_SECONDS = 0.5
+CONFIRM_SECONDS = 1.0
 """How long the address in use may still answer after another address has answered.
 
 A node that was only busy answers at all its addresses at once, and is no reason to switch.
@@ -61,6 +61,8 @@ class AddressSelector:
         self._links: dict[int, dict[str, Link]] = {}
         self._checks: dict[int, asyncio.Task[None]] = {}
         self._checked_at: dict[int, float] = {}
+        self._last_worked_at: dict[int, float] = {}
+        """The start of the last check before which the node's address in use still worked."""
         self._is_closed = False
         self._now = asyncio.get_running_loop().time
 
@@ -89,6 +91,7 @@ class AddressSelector:
     async def forget(self, member: int) -> None:
         """Cancel the probes of a removed node."""
         self._checked_at.pop(member, None)
+        self._last_worked_at.pop(member, None)
         await cancel_and_wait(self._checks.pop(member, None))
         for link in self._links.pop(member, {}).values():
             await link.close()
@@ -116,13 +119,19 @@ class AddressSelector:
         if (current := self.find(member)) not in links:
             return  # the node's addresses have just changed
         addresses = list(links)
+        if links[current].circuit.state is CircuitState.CLOSED:
+            self._last_worked_at[member] = self._now()
         if await links[current].is_usable(max_age=0.0):
             for address in addresses[: addresses.index(current)]:
                 if await self._has_recovered(links[address]):
                     self._switch(member, address, has_failed=False)
                     return
             return
-        working = await _first_working(links, [other for other in addresses if other != current])
+        # An answer that came too late for the previous check still counts. An answer from before
+        # the failure does not, because the whole node may have stalled since.
+        failing_seconds = self._now() - self._last_worked_at.get(member, -math.inf)
+        others = [other for other in addresses if other != current]
+        working = await _first_working(links, others, min(failing_seconds, CHECK_SECONDS))
         if working and not await links[current].is_usable(
             max_age=CONFIRM_SECONDS, timeout_seconds=CONFIRM_SECONDS
         ):
@@ -132,11 +141,11 @@ class AddressSelector:
         """Return a link for each current address of the node, in order of preference."""
         previous = self._links.get(member, {})
         links = self._links[member] = {
-            address: previous.pop(address, None) or self._new_link(member, address)
+            address: previous[address] if address in previous else self._new_link(member, address)
             for address in self._book.candidates(member)
         }
-        for link in previous.values():
-            await link.close()
+        for address in previous.keys() - links.keys():
+            await previous[address].close()
         return links
 
     def _new_link(self, member: int, address: str) -> Link:
@@ -182,11 +191,10 @@ class NodeAddress:
         return self.selector.find(self.member)
 
 
-async def _first_working(links: dict[str, Link], addresses: Sequence[str]) -> str:
+async def _first_working(links: dict[str, Link], addresses: Sequence[str], max_age: float) -> str:
     """Probe the addresses at once, and return the first one in the list that answers, or ''."""
-    # An answer that came too late for the previous check still counts.
     usable = await asyncio.gather(
-        *(links[address].is_usable(max_age=CHECK_SECONDS) for address in addresses)
+        *(links[address].is_usable(max_age=max_age) for address in addresses)
     )
     return next((address for address, works in zip(addresses, usable, strict=True) if works), "")
 

@@ -93,10 +93,10 @@ async def test_only_the_address_in_use_is_probed_and_only_while_it_is_used(peer:
 async def test_standby_addresses_are_used_in_order_and_left_again(peer: Peer) -> None:
     await peer.use_for(1)
     peer.down = {FIRST}
-    assert await peer.use_for(CHECK_SECONDS + 2) == SECOND
+    assert await peer.use_for(CHECK_SECONDS + 3) == SECOND
     assert peer.book.standby_addresses_in_use() == {NODE: SECOND}
     peer.down = {FIRST, SECOND}
-    assert await peer.use_for(CHECK_SECONDS + 4) == THIRD
+    assert await peer.use_for(CHECK_SECONDS + 5) == THIRD
     await peer.use_for(300)
     peer.down = set()
     assert await peer.use_for(RETURN_SECONDS - 1) == THIRD
@@ -131,6 +131,16 @@ async def test_busy_or_dead_node_causes_no_switch(peer: Peer) -> None:
         await peer.use_for(10)
     peer.down = {FIRST, SECOND, THIRD}
     await peer.use_for(60)
+    assert peer.switches == []
+
+
+@in_virtual_time
+async def test_answer_between_two_stalls_causes_no_switch(peer: Peer) -> None:
+    now = asyncio.get_running_loop().time
+    for seconds in (1.5, 4.0):
+        peer.busy_until = now() + seconds
+        await peer.selector.verify(NODE, max_age=0.0, timeout_seconds=None)
+        await asyncio.sleep(0.1)
     assert peer.switches == []
 
 
