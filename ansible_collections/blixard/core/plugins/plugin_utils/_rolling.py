@@ -112,6 +112,8 @@ def _reasons(work):
     text = ", ".join(reasons) or "custom upgrade tasks"
     if _drain_reasons(work):
         return text
+    if any(package.startswith("linux-image-") for package in work["packages"]):
+        return text + "; the host is drained and rebooted for its new kernel"
     if "qemu-system-x86" in work["packages"]:
         return text + "; the host is drained if guests are left in an outdated QEMU"
     return text + "; the host is drained if a reboot becomes necessary"

@@ -7,7 +7,7 @@
   vars:
     blixard_failure_details: >-
       {{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default(''),
-          ansible_failed_result.stdout | default('') | regex_search('(.*\n){0,12}dpkg: error.*\n?.*')] }}
+          ansible_failed_result.stdout | default('') | regex_search('(?m)^(.*\n){0,12}dpkg: error.*\n?.*')] }}
 
 - name: Cordon a host that has failed its checks without having been drained
   ansible.builtin.include_tasks: cordon.yml

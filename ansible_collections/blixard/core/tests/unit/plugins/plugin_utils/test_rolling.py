@@ -95,6 +95,7 @@ def test_what_need_not_be():
     assert forecast([upgrade], [["a"]]) == (
         "a: 1 package to upgrade; the host is drained if a reboot becomes necessary\n  packages: nginx"
     )
+    assert "rebooted for its new kernel" in forecast([dict(upgrade, packages=["linux-image-amd64"])], [["a"]])
     assert forecast([work("a", due=False)], []) == "a: nothing to do"
 
 
