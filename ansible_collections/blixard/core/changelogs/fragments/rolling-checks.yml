@@ -2,7 +2,8 @@
 minor_changes:
   - blixard_node_health_info - add the option ``inspect_host`` and the scope ``in_service``.
   - rolling_migration - compare all changed hosts before each disruptive step and at the end, including their links,
-    software RAID arrays and failed units. Add ``blixard_soak_time``, ``blixard_approved_hosts`` and ``blixard_check_host``.
+    software RAID arrays and failed units. Add ``blixard_soak_time``, ``blixard_approved_hosts``
+    and ``blixard_check_host``.
 bugfixes:
   - rolling_migration - do not reboot a host with unfinished packages or a damaged initramfs, and fail if the reason for
     a reboot remains.

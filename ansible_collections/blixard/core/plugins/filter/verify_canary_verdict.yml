@@ -23,5 +23,7 @@ EXAMPLES: |
 
 RETURN:
   _value:
-    description: The lines of all C(results), those of the C(failures), and the C(suspects), which are other nodes that may be the cause.
+    description: >-
+      The lines of all C(results), those of the C(failures),
+      and the C(suspects), which are other nodes that may be the cause.
     type: dict

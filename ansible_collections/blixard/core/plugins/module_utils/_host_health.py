@@ -38,7 +38,7 @@ def _links(directory):
             continue
         if (link / "bridge").is_dir():
             ports = [directory / port.name for port in _children(link / "brif")]
-            working = [port for port in ports if _is_permanent(port) and _has_carrier(port) and _read(port / "brport/state") != _PORT_DISABLED]
+            working = [port for port in ports if _is_permanent(port) and _works_in_bridge(port)]
         elif (link / "bonding").is_dir():
             members = [directory / name for name in _read(link / "bonding/slaves").split()]
             working = [member for member in members if _works_in_bond(member, link)]
@@ -68,6 +68,10 @@ def _is_permanent(link):
 
 def _has_carrier(link):
     return _read(link / "carrier") == "1"
+
+
+def _works_in_bridge(port):
+    return _has_carrier(port) and _read(port / "brport/state") != _PORT_DISABLED
 
 
 def _works_in_bond(member, bond):

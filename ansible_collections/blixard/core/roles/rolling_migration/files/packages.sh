@@ -129,7 +129,10 @@ bootable() {
 }
 
 case $action in
-simulate | preview | upgrade | bootable) "$action" ;;
+simulate) simulate ;;
+preview) preview ;;
+upgrade) upgrade ;;
+bootable) bootable ;;
 *) fail "expected simulate, preview, upgrade or bootable" ;;
 esac
 exit "$status"

@@ -63,7 +63,9 @@ argument_specs:
         default: ""
         version_added: 0.18.0
       blixard_ceph_command:
-        description: The command for Ceph's CLI. If empty, C(cephadm shell -- ceph) on a host with cephadm's daemons, or else C(ceph).
+        description: >-
+          The command for Ceph's CLI. If empty, C(cephadm shell -- ceph)
+          on a host with cephadm's daemons, or else C(ceph).
         type: str
         default: ""
         version_added: 0.18.0
@@ -228,8 +230,8 @@ argument_specs:
         version_added: 0.19.0
       blixard_soak_time:
         description:
-          - Seconds to wait after the first host or batch has its VMs back, so that a late fault stops the run before the
-            second host.
+          - Seconds to wait after the first host or batch has its VMs back, so that a late fault stops the run
+            before the second host.
         type: int
         default: 0
         version_added: 0.19.0

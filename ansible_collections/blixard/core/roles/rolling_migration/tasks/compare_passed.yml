@@ -21,5 +21,6 @@
 - name: Stop because of an earlier host
   ansible.builtin.include_tasks: stop.yml
   vars:
-    blixard_faults: "{{ blixard_rechecked.results | blixard.core.rolling_faults(blixard_passed_hosts, blixard_accepted) }}"
+    blixard_faults: >-
+      {{ blixard_rechecked.results | blixard.core.rolling_faults(blixard_passed_hosts, blixard_accepted) }}
   when: blixard_rechecked.results | blixard.core.rolling_faults(blixard_passed_hosts) | length > 0

@@ -8,7 +8,8 @@
 
     - name: Start the host's turn
       ansible.builtin.debug:
-        msg: "host {{ (blixard_turns | flatten).index(inventory_hostname) + 1 }} of {{ blixard_turns | flatten | length }}"
+        msg: >-
+          host {{ (blixard_turns | flatten).index(inventory_hostname) + 1 }} of {{ blixard_turns | flatten | length }}
 
     - name: Wait until the node is ready
       blixard.core.blixard_node_info:

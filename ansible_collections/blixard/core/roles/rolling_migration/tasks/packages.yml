@@ -9,7 +9,8 @@
 
 - name: Simulate the upgrade
   ansible.builtin.command:
-    argv: "{{ blixard_packages_script + ['preview' if ansible_check_mode else 'simulate'] + blixard_packages_arguments }}"
+    argv: >-
+      {{ blixard_packages_script + ['preview' if ansible_check_mode else 'simulate'] + blixard_packages_arguments }}
   register: blixard_simulated
   changed_when: false
   failed_when: false

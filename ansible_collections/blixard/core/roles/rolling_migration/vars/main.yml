@@ -95,19 +95,22 @@ blixard_passed_hosts: >-
   {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'blixard_done')) | selectattr(1)
      | map('first') | list }}
 blixard_known_faults: >-
-  {{ ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_faults_of_others', default={}) | list | combine }}
+  {{ ansible_play_hosts | map('extract', hostvars) | map(attribute='blixard_faults_of_others', default={})
+     | list | combine }}
 blixard_late_fault: >-
   {{ blixard_known_faults[inventory_hostname] if inventory_hostname in blixard_known_faults
      else '' if blixard_last_compared is skipped
-     else ([blixard_last_compared] | blixard.core.rolling_faults([inventory_hostname], blixard_accepted)).values() | join }}
+     else ([blixard_last_compared] | blixard.core.rolling_faults([inventory_hostname], blixard_accepted)).values()
+       | join }}
 
-# The nodes with which the canary has failed, although it has passed with others. A node outside the play keeps its name.
+# The nodes with which the canary has failed, although it has passed with others. A node outside the play
+# keeps its name.
 blixard_suspect_hosts: >-
   {{ blixard_works | selectattr('node', 'in', blixard_suspects) | map(attribute='host') | list
      + blixard_suspects | difference(blixard_works | map(attribute='node') | list) }}
 blixard_suspicion: >-
-  {{ blixard_suspects | join(' or ') }} is probably faulty, because {{ blixard_member }} passes the canary only with other
-  nodes. At first, {{ blixard_canary_failure }}
+  {{ blixard_suspects | join(' or ') }} is probably faulty, because {{ blixard_member }} passes the canary only with
+  other nodes. At first, {{ blixard_canary_failure }}
 
 # A reason that has outlasted the reboot, and its ID for blixard_accept. The boot resets /run and the uptime, so only
 # the default detection's reasons about the kernel can be old.
