@@ -235,7 +235,8 @@ blixard_unfinished_command:
   - "{{ blixard_tasks_record }}"
 blixard_busy_tasks: >-
   {{ dict(blixard_lost | zip(blixard_lost | map('extract', hostvars)
-                             | map(attribute='blixard_tracking.stdout', default='') | map('regex_replace', ' [^ ]+$', ''))
+                             | map(attribute='blixard_tracking.stdout', default='')
+                             | map('regex_replace', ' [^ ]+$', ''))
           | selectattr(1) | list
           + ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars)
                                      | map(attribute='blixard_left_running.stdout', default=''))
