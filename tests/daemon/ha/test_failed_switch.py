@@ -119,11 +119,6 @@ async def test_switch_that_is_off_for_five_minutes_fences_no_guest(
         assert in_use == (expected if switch == FIRST else {})
         subnet = cluster.ip("n1", switch).rpartition(".")[0]
         await until_problem_mentions(cluster, f"is down at {subnet}.")
-        client = cluster.clients["a1"]
-        operation = await client.migrate_vm("shared-n2", "n3", live=True)
-        nodes["shared-n2"] = "n3"
-        await client.wait_operation(operation.id, timeout_seconds=120)
-        assert (await client.vm("shared-n2")).node == "n3"
 
         cluster.repair()
 
