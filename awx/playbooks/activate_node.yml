@@ -13,6 +13,9 @@
         caller: "{{ blixard_job }}"
       register: result
 
+    - name: End the node's maintenance
+      ansible.builtin.include_tasks: tasks/unlock_node.yml
+
     - name: Save the result as an artifact
       ansible.builtin.set_stats:
         data:

@@ -41,6 +41,12 @@
     - name: Activate a node
       description: Returns a drained node to service
       playbook: activate_node
+    - name: Acquire the maintenance lock
+      description: Keeps other maintenance out during the later jobs of a workflow
+      playbook: acquire_lock
+    - name: Release the maintenance lock
+      description: Releases the lock of a workflow, or of the named owner
+      playbook: release_lock
     - name: Check high availability
       description: Fails if a VM with high availability would not survive the loss of a host
       playbook: check_ha

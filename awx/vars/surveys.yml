@@ -304,6 +304,15 @@ awx_surveys:
       required: false
       default: refuse
       choices: [refuse, shut_down, leave]
+    - variable: node_lock
+      question_name: Acquire the maintenance lock
+      question_description: >-
+        Checks that the quorum can spare the host, and keeps other maintenance out until the node is
+        activated.
+      type: multiplechoice
+      required: false
+      default: "yes"
+      choices: ["yes", "no"]
 
   activate_node:
     - *node
@@ -317,6 +326,26 @@ awx_surveys:
       required: false
       default: pinned
       choices: [pinned, all, none]
+
+  acquire_lock:
+    - variable: lock_reason
+      question_name: Reason
+      question_description: Shown to others who want to take a host down.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 128
+
+  release_lock:
+    - variable: lock_owner
+      question_name: Owner
+      question_description: If empty, the owner from the workflow's job that has acquired the lock.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 128
 
   check_ha:
     - variable: ha_without

@@ -146,6 +146,37 @@ def test_backup_restore_and_node_jobs_keep_their_answers(job: Job, task: Task) -
 
 
 @pytest.mark.long
+def test_drain_holds_the_maintenance_lock_for_itself_or_for_its_workflow(
+    job: Job, task: Task
+) -> None:
+    def held() -> tuple[str, list[str]] | None:
+        lock = task("maintenance_lock", owner="nobody", state="released")["lock"]
+        return lock and (lock["owner"], lock["nodes"])
+
+    job("drain_node", node_name="n1", blixard_unmovable="leave")
+    assert held() == ("awx-drain-n1", ["n1"])
+    assert "awx-drain-n1 holds" in job("acquire_lock", "-e", "awx_job_id=1", fails=True)
+    assert "nothing was released" in job("release_lock", lock_owner="007", fails=True)
+    job("activate_node", node_name="n1")
+    assert held() is None
+
+    job("acquire_lock", "-e", "awx_workflow_job_id=7", lock_reason="patch day")
+    artifact = ("-e", "blixard_lock_owner=awx-workflow-7")
+    assert "(patch day)" in job("drain_node", node_name="n1", fails=True)
+    job("drain_node", *artifact, node_name="n1", blixard_unmovable="leave")
+    assert held() == ("awx-workflow-7", ["n1"])
+    job("activate_node", *artifact, node_name="n1")
+    assert held() == ("awx-workflow-7", [])
+    job("release_lock", *artifact)
+    assert held() is None
+
+    task("vm", name="unmovable", **SMALL)
+    assert "cannot be drained" in job("drain_node", node_name="n1", fails=True)
+    assert held() is None
+    task("vm", name="unmovable", state="absent")
+
+
+@pytest.mark.long
 def test_an_existing_vm_keeps_its_interfaces_user_data_and_power(job: Job, task: Task) -> None:
     nics, user_data = [{"network": "user"}] * 2, "#cloud-config\npackages: [git]\n"
     revision = task("vm", name="db", nics=nics, user_data=user_data, **SMALL)["vm"]["revision"]
