@@ -77,24 +77,34 @@ def test_an_rbd_pool_is_tested_in_the_plan_and_its_key_is_never_shown(
 def test_a_drain_shows_its_warnings_first_and_its_toast_expires(
     ui: Ui, cluster: WebCluster
 ) -> None:
-    page = ui.open("/hosts/n2")
+    client = cluster.client
+    page = ui.open("/hosts/n3")
+    choose(page, "Actions", "Acquire maintenance lock")
+    dialog = change(page, "maintenance.acquire")
+    fill(dialog, owner="alice", reason="new memory")
+    confirm(dialog)
+    for route in ("/hosts", "/hosts/n2"):
+        navigate(page, route)
+        expect(page.get_by_text("alice holds the maintenance lock for n3")).to_be_visible()
     press(page, "Drain")
     dialog = change(page, "host.drain")
     warnings = dialog.locator(".plan-warnings .notice")
     expect(warnings.first).to_be_in_viewport(ratio=1)
+    expect(dialog.get_by_text("do not take the host of n2 down")).to_have_count(1)
+    expect(dialog.get_by_role("cell", name="n1", exact=True).first).to_be_in_viewport(ratio=1)
     planned = warnings.count()
-    assert planned > 1
     confirm(dialog)
-    client = cluster.client
     try:
         toast = page.locator(".toast", has_text="Draining n2")
         link = toast.get_by_role("link").get_attribute("href") or ""
         expect(page.locator(".toast .message-line")).to_have_count(planned)
         client.wait_operation(link.rpartition("/")[2])
+        expect(page.get_by_text("ask the owner of the maintenance lock")).to_be_visible()
         navigate(page, "/hosts")
         expect(row(page, "Hosts", "n2")).to_contain_text("GiB reserved for VMs that will return")
         expect(toast).to_have_count(0)
     finally:
+        client.release_maintenance_lock("alice")
         navigate(page, "/hosts/n2")
         press(page, "Return VMs")
         confirm(change(page, "host.return"))

@@ -71,6 +71,16 @@ export const CLUSTER_MAPPINGS = {
   "MemberService/RenewMemberCertificate": ({ name }) =>
     repair(`Renew the certificate of ${name}`, "cert renew", [name]),
 
+  "ClusterService/AcquireMaintenanceLock": ({ owner, nodes, reason, allow_quorum_loss }) => ({
+    task: task("Acquire", "the maintenance lock", "maintenance_lock", {
+      owner,
+      nodes,
+      ...nonEmpty({ reason, quorum: allow_quorum_loss && "ignore" }),
+    }),
+    commands: [
+      command("node lock acquire", [owner], { node: nodes, ...nonEmpty({ reason, "allow-quorum-loss": allow_quorum_loss }) }),
+    ],
+  }),
   "ClusterService/ReleaseMaintenanceLock": ({ owner }) => ({
     task: task("Release", "the maintenance lock", "maintenance_lock", { owner, state: "released" }),
     commands: [command("node lock release", [owner])],

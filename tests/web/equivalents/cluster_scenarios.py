@@ -304,9 +304,11 @@ def _has_replica(cluster: WebCluster, name: str) -> bool:
     return protection is not None and protection.taken_at_ms > 0
 
 
-@scenario("maintenance.release")
-def maintenance_lock(cluster: WebCluster, _directory: Path) -> Rounds:
-    cluster.client.acquire_maintenance_lock("alice@desk:4711:0a1b2c3d")
+@scenario("maintenance.acquire maintenance.release")
+def maintenance_lock(_cluster: WebCluster, _directory: Path) -> Rounds:
+    fields = {"owner": "alice@desk:4711:0a1b2c3d", "reason": AWKWARD}
+    acquired = {"maintenance": {"locked": True, "nodes": ["n2"], "reason": AWKWARD}}
+    yield [on_host("maintenance.acquire", "n2", "Acquire maintenance lock", fields, acquired)]
     released = {"maintenance": {"locked": False}}
     yield [Case("maintenance.release", "/", ["Release lock"], {}, released)]
 

@@ -110,7 +110,9 @@ def read_state(client: Client, calls: Path) -> State:
     state["placement_rules"] = _plain(client.placement_rules().rules)
     state["retention"] = {"seconds": client.vm_retention().seconds}
     state |= {f"deleted/{vm.name}": {"state": vm.state.value} for vm in client.deleted_vms()}
-    state["maintenance"] = {"locked": client.maintenance_lock().lock is not None}
+    state["maintenance"] = {"locked": False}
+    if lock := client.maintenance_lock().lock:
+        state["maintenance"] = {"locked": True, "nodes": list(lock.nodes), "reason": lock.reason}
     state["recovery"] = {"paused": client.restore_pause() is not None}
     ha = client.ha_status()
     state["ha"] = {"armed": ha.armed, "awaited": sum(node.is_awaited for node in ha.nodes)}

@@ -13,6 +13,7 @@ import { useChange } from "./use-change.js";
  * @property {string} confirm the label of the button, a verb
  * @property {string} [dismiss] the label of the other button, if "Cancel" would be ambiguous
  * @property {boolean} [danger] marks a change that destroys data or interrupts a guest
+ * @property {boolean} [hasLongPlan] shows the plan beside the fields, where it needs no scrolling
  * @property {string} [typeToConfirm] a text that the user must type first
  * @property {() => void} onClose
  * @property {Children} [children] the fields
@@ -27,6 +28,7 @@ export function ChangeDialog({
   confirm,
   dismiss = "Cancel",
   danger,
+  hasLongPlan,
   typeToConfirm = "",
   onClose,
   children,
@@ -42,6 +44,8 @@ export function ChangeDialog({
   });
   const ready = change.ready && (!typeToConfirm || typed.trim() === typeToConfirm);
   const guard = useLeaveGuard({ running: change.busy && options.run && title, submitted: change.busy });
+  const plan = html`<${ChangePlan} change=${change} />`;
+  const equivalents = html`<${Equivalents} calls=${callsOf(change)} />`;
   const footer = html`
     <${WarningCount} change=${change} />
     <${Button} onClick=${onClose}>${change.busy && !options.run ? "Close" : dismiss}<//>
@@ -64,10 +68,10 @@ export function ChangeDialog({
           <${FieldErrors.Provider} value=${change.error}>
             ${children && html`<fieldset class="stack" disabled=${change.busy}>${children}</fieldset>`}
           <//>
-          <${ChangePlan} change=${change} />
+          ${!hasLongPlan && plan}
           ${typeToConfirm && html`<${TextField} label=${`Type ${typeToConfirm} to confirm`} name="confirmation" value=${typed} onChange=${setTyped} />`}
         </div>
-        <${Equivalents} calls=${callsOf(change)} />
+        ${hasLongPlan ? html`<div class="stack">${plan}${equivalents}</div>` : equivalents}
       </div>
     <//>
   `;

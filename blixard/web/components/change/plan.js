@@ -7,7 +7,7 @@ import { Icon } from "../icons.js";
 import { Facts } from "../layout.js";
 import { Table } from "../table.js";
 
-/** @typedef {Partial<Schema<"ApplyVmReply">> & {operation?: Schema<"Operation"> | null}} PlanReply */
+/** @typedef {Partial<Schema<"ApplyVmReply">> & {operation?: Schema<"Operation"> | null, notes?: string[]}} PlanReply */
 
 const VERDICTS = {
   chosen: { icon: "ok", tone: "ok", text: "chosen" },
@@ -49,20 +49,26 @@ export function PlanList({ items }) {
   return html`<ul class="plan-list">${rows}</ul>`;
 }
 
+/**
+ * The reasons for a target are folded, because they take a line for each host.
+ * @param {Schema<"OperationStep">} step
+ */
+function stepAction({ way, reason, target }) {
+  const reasons = reason && html`<div class="muted small"><${MessageLines} text=${reason} /></div>`;
+  return reason && target
+    ? html`<details><summary>${STEP_NAMES[way]}</summary>${reasons}</details>`
+    : html`${STEP_NAMES[way]}${reasons}`;
+}
+
 /** @param {{operation: Schema<"Operation">}} props */
 function OperationPlan({ operation }) {
-  const { source, target, progress, seconds_left, notes, steps } = operation;
+  const { source, target, progress, seconds_left, steps } = operation;
   const migration = operation.kind === "migrate_vm";
   /** @type {Column<Schema<"OperationStep">>[]} */
   const columns = [
     { id: "name", label: "VM", cell: (step) => html`<strong class="nowrap">${step.name}</strong>` },
-    {
-      id: "way",
-      label: "Action",
-      cell: (step) =>
-        html`${STEP_NAMES[step.way]}${step.reason && html`<div class="muted small"><${MessageLines} text=${step.reason} /></div>`}`,
-    },
     { id: "target", label: "To", cell: (step) => step.target },
+    { id: "way", label: "Action", cell: stepAction },
   ];
   const facts = [
     migration && ["Method", STEP_NAMES[operation.way] ?? words(operation.way)],
@@ -75,7 +81,6 @@ function OperationPlan({ operation }) {
   return html`
     ${facts.some(Boolean) && html`<${Facts} items=${facts} />`}
     ${steps.length > 0 && html`<div class="plan-table"><${Table} label="Planned steps" columns=${columns} rows=${steps} /></div>`}
-    <${PlanList} items=${notes.map((text) => ({ icon: "info", text: errorText({ message: text }) }))} />
   `;
 }
 
@@ -100,6 +105,8 @@ export function Plan({ reply }) {
     ...VERDICTS[verdict],
     text: html`<strong>${node}</strong> <span class="muted">${reason || VERDICTS[verdict].text}</span>`,
   }));
+  // The dialog already shows the warnings, which an operation repeats in its notes.
+  const notes = [...(operation?.notes ?? []), ...(reply.notes ?? [])].filter((note) => !reply.warnings?.includes(note));
   const unchanged = changed === false && !operation;
   const detailed = unchanged || actions.length > 0 || operation || (after && before !== after);
   return html`
@@ -107,6 +114,7 @@ export function Plan({ reply }) {
     ${!detailed && html`<${PlanList} items=${[{ icon: "ok", tone: "ok", text: "The dry run succeeded." }]} />`}
     <${PlanList} items=${actions.map((action) => ({ text: capitalize(action) }))} />
     ${operation && html`<${OperationPlan} operation=${operation} />`}
+    <${PlanList} items=${notes.map((text) => ({ icon: "info", text: errorText({ message: text }) }))} />
     ${verdicts.length > 0 && html`<div class="muted small">Placement</div><${PlanList} items=${verdicts} />`}
     ${after && (before || actions.length === 0) && html`<${Diff} before=${before} after=${after} />`}
     ${reply.reboot_required && html`<${Notice} tone="warn">The change takes effect after the VM is restarted.<//>`}

@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { ChangeDialog, Checkbox, NumberField, openDialog, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { FailoverDialog } from "../ha/failover.js";
+import { ACQUIRE, AcquireLockDialog } from "./lock.js";
 
 /** @typedef {{node: Schema<"Node">, onClose: () => void}} HostDialogProps */
 
@@ -39,6 +40,7 @@ export function hostActions(node) {
       onSelect: open(UncordonDialog),
     },
     { label: "Return VMs", icon: "migrate", needs: "NodeService/ReturnVms", onSelect: open(ReturnDialog) },
+    { label: "Acquire maintenance lock", icon: "lock", needs: ACQUIRE, onSelect: open(AcquireLockDialog) },
     node.silent_since_ms > 0 &&
       node.vms > 0 && {
         label: "Fail over VMs",
@@ -61,7 +63,7 @@ export function DrainDialog({ node, onClose }) {
   const [reason, setReason] = useState("");
   const [unmovable, setUnmovable] = useState("refuse");
   const [allVms, setAllVms] = useState(false);
-  return html`<${ChangeDialog} kind="host.drain" title=${`Drain ${node.name}`} confirm="Drain" dryRun
+  return html`<${ChangeDialog} kind="host.drain" title=${`Drain ${node.name}`} confirm="Drain" dryRun hasLongPlan
     method="NodeService/DrainNode" request=${{ name: node.name, reason, unmovable, all_vms: allVms }}
     success=${`Draining ${node.name}`} onClose=${onClose}>
     <p class="muted">A drain cordons the host and live-migrates its running VMs, so that you can service the host.</p>

@@ -26,6 +26,7 @@ import { FailedHostNotice } from "../ha/failover.js";
 import { LossPlan } from "../ha/plan.js";
 import { DrainDialog, hostActions, ReturnDialog, UncordonDialog } from "./dialogs.js";
 import { HostImages } from "./images.js";
+import { ACQUIRE, AcquireLockDialog, LockNotice, useLock } from "./lock.js";
 import { Network } from "./network.js";
 import { OldDisks } from "./old-disks.js";
 import { AllocationMeter, HostState, StorageMeter, useMembers, VcpuMeter } from "./status.js";
@@ -66,6 +67,7 @@ export default function Host({ params }) {
     tabs=${html`<${Tabs} label="Host" current=${current?.id} tabs=${tabs} />`}>
     ${node.silent_since_ms > 0 && html`<${FailedHostNotice} node=${node} />`}
     <${Faults} node=${node} />
+    <${LockNotice} />
     <${Maintenance} node=${node} />
     ${current?.view}
   <//>`;
@@ -80,16 +82,19 @@ function Faults({ node }) {
 }
 
 /**
- * Says whether the quorum survives the shutdown of a drained host.
- * @param {{name: string, isOff: boolean}} props
+ * Says whether the quorum and the maintenance lock allow the shutdown of a drained host.
+ * @param {{name: string, isOff: boolean, lock?: Schema<"MaintenanceLock"> | null}} props
  */
-function ShutdownAdvice({ name, isOff }) {
+function ShutdownAdvice({ name, isOff, lock }) {
   const { data, error } = useProblems();
   const unreachable = useMembers().filter((member) => member.votes && member.state === "unreachable");
   const tolerance = error ? undefined : data?.fault_tolerance;
   if (isOff) return "No VM runs here.";
+  const isLocked = lock ? !lock.nodes.includes(name) : data?.problems.some(({ kind }) => kind === "maintenance_lock");
+  if (isLocked) return html`No VM runs here, but <strong>ask the owner of the maintenance lock before you shut this host down.</strong>`;
   if (!tolerance) return "No VM runs here. Before you shut the host down, check that the quorum does not need it.";
-  if (!tolerance.critical_nodes.includes(name)) return "No VM runs here, so you can shut the host down.";
+  const reminder = lock ? "" : " Acquire the maintenance lock first, so that no other host goes down meanwhile.";
+  if (!tolerance.critical_nodes.includes(name)) return `No VM runs here, so you can shut the host down.${reminder}`;
   const wait =
     unreachable.length > 0 && ` Wait for ${unreachable.map((member) => member.name).join(" and ")} to return.`;
   return html`No VM runs here, but <strong>the cluster loses its quorum if you shut this host down.</strong>${wait}`;
@@ -103,6 +108,7 @@ function Maintenance({ node }) {
   const drain = [...useOperations().values()].findLast(
     (operation) => operation.kind === "drain_node" && operation.source === node.name,
   );
+  const lock = useLock()?.lock;
   if (node.state === "active") return null;
   const reason = node.reason && html`<p>Reason: <bdi>${node.reason}</bdi></p>`;
   const admitted = node.admitted_vms?.join(", ");
@@ -116,12 +122,14 @@ function Maintenance({ node }) {
       <${Progress} label="Drain" value=${done} max=${steps.length} text=${`${done} of ${count(steps.length, "VM")} migrated`} />
     <//>`;
   }
+  const acquire = () => openDialog(AcquireLockDialog, { node });
   const actions = html`
+    ${!lock && html`<${Button} small needs=${ACQUIRE} onClick=${acquire}>Acquire lock<//>`}
     <${Button} small needs="NodeService/ReturnVms" onClick=${() => openDialog(ReturnDialog, { node })}>Return VMs<//>
     <${Button} small needs="NodeService/UncordonNode" onClick=${() => openDialog(UncordonDialog, { node })}>Uncordon<//>`;
   const meaning =
     node.state === "drained"
-      ? html`<${ShutdownAdvice} name=${node.name} isOff=${node.silent_since_ms > 0} />`
+      ? html`<${ShutdownAdvice} name=${node.name} isOff=${node.silent_since_ms > 0} lock=${lock} />`
       : "The host accepts no new VMs and starts none. Running VMs keep running.";
   return html`<${Notice} tone="warn" title=${`${node.name} is ${node.state}`} actions=${actions}>
     <p>${meaning}</p>${reason}${exemptions}

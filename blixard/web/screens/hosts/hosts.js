@@ -19,6 +19,7 @@ import { useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
 import { LoadBalancing } from "./balancing.js";
 import { hostActions, RebalanceDialog } from "./dialogs.js";
+import { LockNotice } from "./lock.js";
 import { OldDisks } from "./old-disks.js";
 import { AllocationMeter, CpuMeter, HostState, hostState, MemoryMeter, StorageMeter, useMembers } from "./status.js";
 import { SupportArchiveButton } from "./support.js";
@@ -125,6 +126,7 @@ export default function Hosts() {
     usage: usage.get(node.name),
   }));
   return html`<${Page} title="Hosts" subtitle=${nodes.length > 0 && totals(nodes)} actions=${actions}>
+    <${LockNotice} />
     <${Card} flush>
       <${Table} label="Hosts" columns=${columns} rows=${rows} initialSort="name" empty=${html`<${Loading} />`}
         rowKey=${(/** @type {HostRow} */ row) => row.node.name} />

@@ -102,7 +102,7 @@ const TABLE = [
   ["node return @ --uncordon", "Return VMs", "NodeService/ReturnVms",
     async (name) => openDialog((await hosts()).ReturnDialog, { ...node(name), which: "pinned" })],
   ["node lock release (\\S+)", "Release lock", "ClusterService/ReleaseMaintenanceLock",
-    async (owner) => openDialog((await repairs()).ReleaseLockDialog, { owner })],
+    async (owner) => openDialog((await import("../hosts/lock.js")).ReleaseLockDialog, { owner })],
   ["node drain @", "Drain", "NodeService/DrainNode",
     async (name) => openDialog((await hosts()).DrainDialog, node(name))],
   ["cluster ha arm", "Arm", "ClusterService/SetHaArmed",

@@ -25,13 +25,6 @@ export function ResumeDialog({ onClose }) {
     summary="Check the data of the VMs first. Overdue backups start at once, and the retention rules then delete older backups." />`;
 }
 
-/** @param {{owner: string, onClose: () => void}} props */
-export function ReleaseLockDialog({ owner, onClose }) {
-  return html`<${ChangeDialog} kind="maintenance.release" title=${`Release the maintenance lock of ${owner}`} confirm="Release"
-    method="ClusterService/ReleaseMaintenanceLock" request=${{ owner }} success=${`${owner} no longer holds the lock`} onClose=${onClose}
-    summary="Check that the owner is no longer at work. Another playbook run can then reboot any host, even during a firmware update." />`;
-}
-
 /** @param {Schema<"PlatformReply">} reply */
 function baselinePlan({ changed, newest }) {
   if (!changed || !newest) return html`<p>Nothing would change.</p>`;
