@@ -16,7 +16,7 @@
     nodes: "{{ workflow_lock.lock.nodes | reject('eq', blixard_node_name | string) | list }}"
     quorum: ignore
     caller: "{{ blixard_job }}"
-  when: workflow_lock.lock.owner | default('') == blixard_lock_owner | default(none)
+  when: workflow_lock.lock is defined and workflow_lock.lock.owner | default('') == blixard_lock_owner
 
 - name: Release the node's own maintenance lock
   blixard.core.blixard_maintenance_lock:
