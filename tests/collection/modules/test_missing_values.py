@@ -102,7 +102,7 @@ OTHER_STATES = (
 REFUSED = {
     "DELETED_VM": "uuid",
     "DEVICE_CLASS": "addresses serials",
-    "MAINTENANCE_LOCK": "nodes",
+    "MAINTENANCE_LOCK": "nodes keep_nodes",
     "NETWORK": "tenant vlan gateway_deny",
     "NODE_HEALTH_INFO": "baseline",
     "OFFSITE_COPY": "lock_days",
