@@ -170,9 +170,13 @@ def test_drain_holds_the_maintenance_lock_for_itself_or_for_its_workflow(
     job("release_lock", *artifact)
     assert held() is None
 
-    task("vm", name="unmovable", **SMALL)
-    assert "cannot be drained" in job("drain_node", node_name="n1", fails=True)
-    assert held() is None
+
+@pytest.mark.long
+def test_failed_drain_releases_the_maintenance_lock(job: Job, task: Task) -> None:
+    task("vm", name="unmovable", state="running", **SMALL)
+    output = job("drain_node", node_name="n1", fails=True)
+    assert "maintenance lock created" in output and "cannot be drained" in output
+    assert task("maintenance_lock", owner="nobody", state="released")["lock"] is None
     task("vm", name="unmovable", state="absent")
 
 
