@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from collections.abc import Iterator
@@ -12,12 +13,13 @@ from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.standby import Protect
 from blixard.model.vm import NicSpec
+from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
 from tests.system.lab.ha.cluster import (
     EXPIRY_SECONDS,
+    TIMEOUT_SECONDS,
     HaCluster,
     ha_cluster,
-    restart_daemon,
     set_unit_options,
     wait_for,
 )
@@ -27,42 +29,47 @@ from tests.system.lab.test_vxlan import shell, succeeds, wait_for_boot
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
+EXISTING_LAB = os.environ.get("BLIXARD_LAB", "")
+LAB = EXISTING_LAB or "cable"
 BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 
-def on_switches(cluster: HaCluster, script: str) -> None:
+def on_switches(script: str) -> None:
     """Run a script in the network namespace of the lab's switch."""
-    namespace = cluster.lab.disk("node1").parents[2] / "net"
+    namespace = Lab(LAB).disk("node1").parents[2] / "net"
     subprocess.run(["nsenter", f"--net={namespace}", "sh", "-ec", script], check=True)
 
 
-def rewire(cluster: HaCluster, host: Host, standby: str) -> None:
-    """Put the host's first link into the guests' bridge, and add a link to the second switch."""
-    port = f"second-{host.name}"
-    on_switches(
-        cluster, f"ip link add {port} up master second type veth peer host1 netns {host.init}"
-    )
-    host.run("systemctl", "mask", "--runtime", "--now", "systemd-networkd.socket")
-    host.run("systemctl", "mask", "--runtime", "--now", "systemd-networkd")
+def rewire(host: Host) -> None:
+    """Put the host's first link into the guests' bridge, and add a link to a second switch."""
+    if host.path(MOUNT).exists():
+        return
+    standby = f"192.0.2.{host.name.removeprefix('node')}"
+    on_switches(f"""
+        ip link show second >/dev/null 2>&1 || ip link add second up type bridge
+        ip link add to-{host.name} up master second type veth peer host1 netns {host.init}
+    """)
     script = f"""
+        systemctl mask --runtime --now systemd-networkd.socket systemd-networkd.service
         ip address add {standby}/24 dev host1; ip link set host1 up
         ip link add br0 up address "$(cat /sys/class/net/host0/address)" type bridge
         ip address flush dev host0; ip link set host0 master br0
         ip address add {host.address}/24 dev br0
     """
-    host.run("sh", "-ec", script)
-    setting = f"Environment=BLIXARD_CLUSTER_STANDBY_ADDRESSES={standby}:7002"
-    set_unit_options(host, "blixardd", "standby", setting)
-    restart_daemon(host)
+    host.run("sh", "-ec", script, seconds=TIMEOUT_SECONDS)
+    set_unit_options(
+        host,
+        "blixardd",
+        "links",
+        f"Environment=BLIXARD_CLUSTER_ADVERTISE_ADDRESS={host.address}:7002",
+        f"Environment=BLIXARD_CLUSTER_STANDBY_ADDRESSES={standby}:7002",
+    )
+    mount_pool(host)
 
 
 @pytest.fixture
 def cluster() -> Iterator[HaCluster]:
-    with ha_cluster("cable") as lab:
-        on_switches(lab, "ip link add second up type bridge")
-        for number, host in enumerate(lab.hosts.values(), start=1):
-            mount_pool(host)
-            rewire(lab, host, f"192.0.2.{number}")
+    with ha_cluster(LAB, EXISTING_LAB, configure=rewire) as lab:
         lab.reset()
         yield lab
 
@@ -87,7 +94,7 @@ def test_guest_returns_to_the_lan_without_a_reboot(cluster: HaCluster) -> None:
     wait_for(lambda: all(m.standby_addresses for m in client.members().members), "two links")
     cluster.make_leader("node3")
 
-    on_switches(cluster, "ip link set $(ip -br link | grep -o '^vb-[^@]*node3') down")
+    on_switches("ip link set $(ip -br link | grep -o '^vb-[^@]*node3') down")
     pulled_at = time.time()
     wait_for(lambda: client.vm(guest.name).node != "node3", "the VM has left")
     wait_for(lambda: succeeds(env, guest.name, ping), "the guest is back on the LAN")

@@ -333,12 +333,20 @@ def _prepare(host: Host) -> None:
 
 
 @contextmanager
-def ha_cluster(name: str, existing: str = "") -> Iterator[HaCluster]:
+def ha_cluster(
+    name: str, existing: str = "", *, configure: Callable[[Host], None] = lambda _host: None
+) -> Iterator[HaCluster]:
     """Create a lab with this name, and remove it afterwards.
 
     :param existing: a running lab of three hosts to use instead, which is not removed.
+    :param configure: called for each host before its daemon restarts, and joins the cluster.
     """
-    with lab_environment(name, existing, prepare=_prepare) as env:
+
+    def prepare(host: Host) -> None:
+        configure(host)
+        _prepare(host)
+
+    with lab_environment(name, existing, prepare=prepare) as env:
         if not any(image.name == IMAGE for image in env.client().images()):
             with TemporaryDirectory() as directory:
                 Path(directory, "guest.img").write_bytes(disk_image())
