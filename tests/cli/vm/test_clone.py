@@ -82,3 +82,12 @@ async def test_clone_into_another_pool(run: Run, cluster: ApiNode) -> None:
     await run("vm", "clone", "web1", "web2", "--pool", "fast", "--no-wait")
     request = cluster.request("CloneVm")
     assert (request.spec.pool, request.update_mask) == ("fast", ("pool",))
+
+
+async def test_clone_with_a_static_address(run: Run, cluster: ApiNode) -> None:
+    await run("vm", "create", "web1", "--image", "tiny-debian:1")
+    options = ("--nic", "network=lan,address=192.0.2.24/24", "--dns-server", "192.0.2.53")
+    await run("vm", "clone", "web1", "web2", *options, "--no-wait")
+    request = cluster.request("CloneVm")
+    assert (request.spec.static_ips, request.spec.dns_servers) == (("192.0.2.24",), ("192.0.2.53",))
+    assert set(request.update_mask) == {"nics", "dns_servers"}
