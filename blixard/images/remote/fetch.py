@@ -21,7 +21,7 @@ from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.upload import Upload
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.connect import Connector
-from blixard.images.remote.replies import Body, Position, Retry, classify_response
+from blixard.images.remote.replies import Body, Position, Redirect, Retry, classify_response
 from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, resolve_with_system
 from blixard.images.remote.ssh import SftpClient, SftpCredentials
 from blixard.images.remote.urls import have_same_origin, parse_url, redact_url, redirect_target
@@ -210,6 +210,7 @@ class Downloader:
             async with self._sftp.read(url, position) as response:
                 yield response
             return
+        outcome: Body | Redirect | Retry | None
         while redirects <= REDIRECTS_MAX:
             is_own_origin = have_same_origin(url, start)
             hop_headers = {**(headers if is_own_origin else {}), **position.request_headers()}
