@@ -78,7 +78,10 @@ export const CLUSTER_MAPPINGS = {
       ...nonEmpty({ reason, quorum: allow_quorum_loss && "ignore" }),
     }),
     commands: [
-      command("node lock acquire", [owner], { node: nodes, ...nonEmpty({ reason, "allow-quorum-loss": allow_quorum_loss }) }),
+      command("node lock acquire", [owner], {
+        node: nodes,
+        ...nonEmpty({ reason, "allow-quorum-loss": allow_quorum_loss }),
+      }),
     ],
   }),
   "ClusterService/ReleaseMaintenanceLock": ({ owner }) => ({

@@ -91,7 +91,8 @@ function ShutdownAdvice({ name, isOff, lock }) {
   const tolerance = error ? undefined : data?.fault_tolerance;
   if (isOff) return "No VM runs here.";
   const isLocked = lock ? !lock.nodes.includes(name) : data?.problems.some(({ kind }) => kind === "maintenance_lock");
-  if (isLocked) return html`No VM runs here, but <strong>ask the owner of the maintenance lock before you shut this host down.</strong>`;
+  if (isLocked)
+    return html`No VM runs here, but <strong>ask the owner of the maintenance lock before you shut this host down.</strong>`;
   if (!tolerance) return "No VM runs here. Before you shut the host down, check that the quorum does not need it.";
   const reminder = lock ? "" : " Acquire the maintenance lock first, so that no other host goes down meanwhile.";
   if (!tolerance.critical_nodes.includes(name)) return `No VM runs here, so you can shut the host down.${reminder}`;
