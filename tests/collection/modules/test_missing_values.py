@@ -88,7 +88,7 @@ SAFE_DEFAULTS = (
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
     "accept findings scope plan_removal on_image_change "
-    "end_wait release with_backups with_offsite"
+    "end_wait release with_backups with_offsite inspect_host"
 )
 """The names of the options whose default neither grants access nor destroys data."""
 

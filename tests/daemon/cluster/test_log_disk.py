@@ -24,6 +24,13 @@ class Crash(BaseException):
 
 
 @pytest.fixture
+def host() -> Iterator[Path]:
+    """A directory outside /dev/shm, where scripts/test puts `tmp_path`."""
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as directory:
+        yield Path(directory)
+
+
+@pytest.fixture
 def memory() -> Iterator[Path]:
     with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
         yield Path(directory)
@@ -46,21 +53,21 @@ def append(data_dir: Path, log_dir: Path | None) -> int:
         return entry.index - store.first_index() + 1
 
 
-def test_log_moves_to_a_disk_to_another_directory_and_back(tmp_path: Path, disk: Path) -> None:
+def test_log_moves_to_a_disk_to_another_directory_and_back(host: Path, disk: Path) -> None:
     (first := disk / "first").mkdir()
     (second := disk / "second disk").mkdir()
     for number, log_dir in enumerate((None, first, first, second, None), 1):
-        assert append(tmp_path, log_dir) == number
-        (segment,) = (*disk.rglob("*.log"), *(tmp_path / "raft").glob("entries*/*.log"))[:1]
-        assert segment.is_relative_to(log_dir or tmp_path)
-        assert log_disk.locate_log(tmp_path / "raft").directory == str(segment.parent)
+        assert append(host, log_dir) == number
+        (segment,) = (*disk.rglob("*.log"), *(host / "raft").glob("entries*/*.log"))[:1]
+        assert segment.is_relative_to(log_dir or host)
+        assert log_disk.locate_log(host / "raft").directory == str(segment.parent)
     assert not any(disk.glob("*/*"))
 
 
 @pytest.mark.parametrize("is_moving_back", [False, True])
 @pytest.mark.parametrize("is_setting_undone", [False, True])
 def test_crash_at_any_step_of_a_move_loses_nothing(
-    tmp_path: Path,
+    host: Path,
     disk: Path,
     monkeypatch: pytest.MonkeyPatch,
     is_moving_back: bool,
@@ -68,7 +75,7 @@ def test_crash_at_any_step_of_a_move_loses_nothing(
 ) -> None:
     for step in count():
         (log_dir := disk / str(step)).mkdir()
-        data_dir, calls = tmp_path / str(step), count()
+        data_dir, calls = host / str(step), count()
         source, target = (log_dir, None) if is_moving_back else (None, log_dir)
         append(data_dir, source)
 
@@ -96,41 +103,41 @@ def test_crash_at_any_step_of_a_move_loses_nothing(
     assert step > 5
 
 
-def test_unmounted_disk_is_refused_whatever_the_setting(tmp_path: Path, disk: Path) -> None:
-    append(tmp_path, disk)
+def test_unmounted_disk_is_refused_whatever_the_setting(host: Path, disk: Path) -> None:
+    append(host, disk)
     (segments,) = disk.iterdir()
     hidden = segments.rename(disk / "unmounted")
     for log_dir in (disk, None):
         with pytest.raises(BlixardError, match=f"mount the disk that holds {disk}"):
-            open_log(tmp_path, log_dir)
+            open_log(host, log_dir)
     with pytest.raises(BlixardError, match="mount the disk"):  # as a recovery opens the log
-        RaftStore.open(tmp_path / "raft")
+        RaftStore.open(host / "raft")
     hidden.rename(segments)
-    assert append(tmp_path, disk) == 2
+    assert append(host, disk) == 2
 
 
-def test_unusable_directory_is_refused_and_the_log_stays(tmp_path: Path, memory: Path) -> None:
-    append(tmp_path, None)
-    (tmp_path / "mount point").mkdir()
+def test_unusable_directory_is_refused_and_the_log_stays(host: Path, memory: Path) -> None:
+    append(host, None)
+    (host / "mount point").mkdir()
     for log_dir, cause in {
-        tmp_path / "missing": "does not exist",
-        tmp_path / "mount point": "same file system",
+        host / "missing": "does not exist",
+        host / "mount point": "same file system",
         memory: "a reboot would erase",
     }.items():
         with pytest.raises(BlixardError, match=cause):
-            open_log(tmp_path, log_dir)
-    assert append(tmp_path, None) == 2
+            open_log(host, log_dir)
+    assert append(host, None) == 2
 
 
 def test_full_disk_leaves_the_log_in_place(
-    tmp_path: Path, disk: Path, monkeypatch: pytest.MonkeyPatch
+    host: Path, disk: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def fail(*_: object) -> int:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    append(tmp_path, None)
+    append(host, None)
     with monkeypatch.context() as patch, pytest.raises(BlixardError, match="No space left"):
         patch.setattr("blixard.consensus.storage.raft.relocation.write_all", fail)
-        open_log(tmp_path, disk)
+        open_log(host, disk)
     assert not any(disk.iterdir())
-    assert append(tmp_path, None) == 2
+    assert append(host, None) == 2

@@ -11,7 +11,7 @@ from msgspec import inspect
 
 from blixard.model.base import Value
 from blixard.model.replicated import legacy_json
-from blixard.model.requests import SetMemberRoleRequest
+from blixard.model.requests import ApplyVolumeRequest, CreateVolumeRequest, SetMemberRoleRequest
 from blixard.schema.methods import METHODS
 
 REQUESTS = sorted({method.request for method in METHODS}, key=lambda cls: cls.__name__)
@@ -91,4 +91,6 @@ def test_other_requests_keep_their_bytes(cls: type[Value]) -> None:
         released = data
         if cls is SetMemberRoleRequest:  # The released request has no such field.
             released = data.replace(b',"dry_run":false', b"")
+        if cls in (ApplyVolumeRequest, CreateVolumeRequest):
+            released = data.replace(b',"node":""', b"")
         assert legacy_json.older_form(data) == encoded_by_0_13(released)

@@ -12,6 +12,6 @@ def test_empty_plan_names_the_vm_that_no_node_can_take() -> None:
     world = World()
     assert plan_rebalance(world.state, BatchOptions()) == BatchPlan(None)
     require_label(world)
-    body, (warning,) = plan_rebalance(world.state, BatchOptions())
+    body, (warning,), _ = plan_rebalance(world.state, BatchOptions())
     assert body is None
     assert "VM web violates" in warning and "lacks the label rack=a" in warning

@@ -58,7 +58,8 @@ EXEMPT = {
         reconcile/vm/plan:plan_step=4 reconcile/vm/steps:_execute=2
         reconcile/vm/worker:_run_round=2 reconcile/vm/worker:_handle_failure=2
         reconcile/volumes/loop:_reconcile=2 scheduler/recovery/described_records:prepared=3
-        services/base/context:_assign_tenants=2
+        services/base/context:_assign_tenants=2 reconcile/vm/desired:desired_domain=2
+        scheduler/ha/handover:assign_down_vm=2
     """,
     "belongs to one activity, which a deletion or a restore alters": """
         reconcile/live_copy/session:start=2 reconcile/live_copy/session:current_vm=2

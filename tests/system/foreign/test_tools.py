@@ -33,7 +33,8 @@ def test_every_alert_is_documented_and_tested_and_uses_existing_metrics() -> Non
         assert f"| `{rule['alert']}` |" in MONITORING
         assert f"alertname: {rule['alert']}\n" in CASES.read_text()
         for name in re.findall(r"blixard_\w+", rule["expr"]):
-            assert f"| `{name}` |" in METRICS
+            histogram = re.sub(r"_(sum|count)$", "", name)
+            assert f"| `{name}` |" in METRICS or f"| `{histogram}` | histogram |" in METRICS
 
 
 @pytest.mark.long
