@@ -27,6 +27,12 @@ async def recreate_vm_disk(
         raise invalid("volume", "cannot be combined with firmware_state")
 
     def decide(state: ClusterState) -> Decision:
+        decision = replacement(state)
+        if decision.body is not None:
+            _require_reachable_replica(state, node_ctx.vm(request.name))
+        return decision
+
+    def replacement(state: ClusterState) -> Decision:
         vm = node_ctx.vm(request.name)
         if request.firmware_state:
             body = ReplaceLostDisk(uuid=vm.uuid, firmware_state=True)
@@ -40,8 +46,6 @@ async def recreate_vm_disk(
         body = ReplaceLostDisk(uuid=volume.uuid, volume=volume.name, new_uuid=new_uuid)
         return Decision(body=body if is_volume_lost(volume, vm) else None)
 
-    if decide(node_ctx.state).body is not None:
-        _require_reachable_replica(node_ctx.state, node_ctx.vm(request.name))
     if request.dry_run:
         ctx.dry_run(planned := decide(node_ctx.state).body)
         changed = planned is not None
