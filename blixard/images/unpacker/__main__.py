@@ -24,7 +24,6 @@ from blixard.model.errors import BlixardError
 
 def main() -> None:
     """Drop privileges, run the job, and write the result to standard output."""
-    lower_priority()
     job = json.loads(sys.argv[1])
     if job["identity"] is not None:
         switch_user(*job["identity"])
@@ -49,4 +48,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    lower_priority()
     main()
