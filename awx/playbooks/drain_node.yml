@@ -43,7 +43,7 @@
             caller: "{{ blixard_job }}"
           register: result
       rescue:
-        - name: Give up the permission, because the host must stay up
+        - name: Give up the permission, because the host must stay up # noqa: no-handler
           ansible.builtin.include_tasks: tasks/unlock_node.yml
           when: permission is changed
 
