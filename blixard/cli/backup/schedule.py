@@ -364,6 +364,6 @@ def _summarize_states(vms: Sequence[ScheduledVm]) -> str:
     counts = Counter(
         "not yet due" if vm.state is RunState.WAITING else vm.state.value for vm in vms
     )
-    counts["overdue"] = sum(vm.overdue for vm in vms)
+    counts["of them overdue"] = sum(vm.overdue for vm in vms)
     counts["with an overdue drill"] = sum(bool(vm.drill_problem) for vm in vms)
     return ", ".join(f"{count} {state}" for state, count in counts.items() if count) or "no VMs"

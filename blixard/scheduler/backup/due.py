@@ -172,9 +172,14 @@ def _vm_status(
         tried_at_ms=0 if run is None else run.began_ms,
         retry_at_ms=retry and max(retry, due_ms),
         failures=0 if run is None else run.failures,
-        message=(late and (unreachable or vm_activities.wait_reason(state, vm, Action.BACK_UP)))
+        message=(late and (unreachable or _wait_reason(state, vm)))
         or ("" if run is None else run.message),
     )
+
+
+def _wait_reason(state: ClusterState, vm: VmRecord) -> str:
+    reason = vm_activities.wait_reason(state, vm, Action.BACK_UP)
+    return reason or ("the VM is still being created" if vm.state is VmState.CREATING else "")
 
 
 def _can_back_up(state: ClusterState, vm: VmRecord) -> bool:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.config.time_zones import zone_or_utc
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmReport
 from blixard.model.schedule import (
     SCHEDULES_MAX,
     BackupScheduleSpec,
@@ -206,3 +207,12 @@ def test_one_tenant_does_not_use_up_the_schedules_of_another() -> None:
         for number, tenant in enumerate(["acme"] * (SCHEDULES_MAX + 1) + ["lab"])
     ]
     assert codes[-3:] == [None, Code.RESOURCE_EXHAUSTED, None]
+
+
+def test_due_vm_that_is_being_created_says_so() -> None:
+    world = World("2025-01-01 12:00", every_seconds=3600)
+    web1 = replace(world.state.vm("web1"), report=VmReport())
+    world.state = replace(world.state, vms=world.state.vms.insert(web1.uuid, web1))
+    world.now += HOUR
+    status = world.status()
+    assert (status.state, status.message) == (RunState.DUE, "the VM is still being created")
