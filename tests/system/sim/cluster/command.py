@@ -105,10 +105,11 @@ def _print_totals(results: list[Result]) -> None:
         for name in ("tried", "accepted", "rpcs", "outcomes", "final_outcomes")
     )
     print(f"\n{'kind':<24}{'tried':>8}{'accepted':>10}")
-    for kind in sorted(KINDS):
+    for kind in sorted(KINDS) if tried else ():
         print(f"{kind:<24}{tried[kind]:>8}{accepted[kind]:>10}")
     unused = {rpc for kind in KINDS.values() for rpc in kind.rpcs} - rpcs.keys()
-    print(f"RPCs that were never accepted: {', '.join(sorted(unused)) or 'none'}")
+    if tried:
+        print(f"RPCs that were never accepted: {', '.join(sorted(unused)) or 'none'}")
     print(f"\n{'outcome':<36}{'with faults':>12}{'afterwards':>12}")
     for outcome in sorted(outcomes | final):
         print(f"{outcome:<36}{outcomes[outcome]:>12}{final[outcome]:>12}")

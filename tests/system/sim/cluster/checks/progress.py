@@ -140,7 +140,9 @@ class Progress:
             for vm in map(world.vm, names):
                 is_running = vm.settled and world[vm.node].domains.is_executing(vm.uuid)
                 if vm.node == away_from or not is_running:
-                    yield f"{vm.name} is {vm.state} on {vm.node}: {vm.report.message}"
+                    expected = f"running away from {away_from}" if away_from else "running"
+                    reason = f" ({vm.report.message})" if vm.report.message else ""
+                    yield f"expected {vm.name} {expected}, found it {vm.state} on {vm.node}{reason}"
 
         eventually(world, self._rule, pending, seconds)
         for vm in map(world.vm, names):
