@@ -42,9 +42,9 @@ from bench.common.copy_baselines import (
 from bench.common.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
+from blixard.fileio.priority import BULK_NICENESS
 from blixard.images.blobs import manifests
 from blixard.images.blobs.layout import Layout
-from blixard.images.mover.__main__ import NICENESS
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError
 from blixard.model.transfer import Carrier
@@ -123,7 +123,7 @@ async def _measure(
     async with two_nodes(root, source, mebibytes) as (cluster, order):
         loop = asyncio.get_running_loop()
         # Child processes inherit the thread's priority.
-        politely = ThreadPoolExecutor(1, initializer=os.nice, initargs=(NICENESS,))
+        politely = ThreadPoolExecutor(1, initializer=os.nice, initargs=(BULK_NICENESS,))
         for number in range(runs):
             measured[BLIXARD].append(await time_fetch(cluster, order))
             measured[LATER].append(await time_fetch(cluster, replace(order, is_confirmed=True)))
