@@ -109,6 +109,8 @@ def older_form(data: bytes) -> bytes:
     Only the end of the request and the end of its spec are shortened. A map, such as labels, is
     never changed, even if its last entry looks like an empty field.
     """
+    if data == b'{"probed_node":""}':  # the request's only field is newer
+        return b"{}"
     fields = _decode_fields(data)
     # In the requests for volumes, `node` is newer. Other requests have always ended with it.
     if data.endswith(b',"node":""}') and {"size_mib", "deletion_protection"} <= fields.keys():

@@ -93,4 +93,5 @@ def test_other_requests_keep_their_bytes(cls: type[Value]) -> None:
             released = data.replace(b',"dry_run":false', b"")
         if cls in (ApplyVolumeRequest, CreateVolumeRequest):
             released = data.replace(b',"node":""', b"")
+        released = released.replace(b'{"probed_node":""}', b"{}")
         assert legacy_json.older_form(data) == encoded_by_0_13(released)
