@@ -95,7 +95,8 @@ def test_running_vm_is_rebuilt_and_returns_from_its_recovery_points(
     page = ui.open(f"/vms/{NAME}")
     choose(page, "More actions", "Rebuild")
     dialog = change(page, "vm.rebuild")
-    fill(dialog, image="rebuilt:1", confirmation=NAME)
+    dialog.get_by_label("New image").select_option("rebuilt:1")
+    fill(dialog, confirmation=NAME)
     confirm(dialog)
     assert client.wait_vm(NAME, [WaitCondition.RUNNING]).vm.image == "rebuilt:1"
 

@@ -46,7 +46,9 @@ NOT_SETTINGS = {
     "SecurityGroupRecord": "revision",
     "DeviceClassRecord": "revision",
     "ImageRecord": "holders created_at_ms damaged manifest witnesses source is_iso",
-    "VolumeRecord": "uuid node deleting revision created_at_ms report file_location",
+    "VolumeRecord": (
+        "uuid node deleting revision created_at_ms report file_location blank_in move left_on"
+    ),
     "ScheduleRecord": "author revision since_ms drills_since_ms uuid",
     "PolicyRecord": "changed_at_ms",
     "VmSpec": "user_data",  # stored outside the spec
