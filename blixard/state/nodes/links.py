@@ -6,6 +6,7 @@ A link is *cut* if two members do not reach each other at all, although both are
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import combinations
 
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.health import LinkFault
@@ -43,7 +44,7 @@ def largest_quorum(state: ClusterState, voters: Collection[str]) -> int:
 
 def describe_cut(state: ClusterState, voters: Collection[str]) -> str:
     """Name a cut link between two of these voters, or return ''."""
-    pairs = ((one, other) for one in sorted(voters) for other in sorted(voters) if one < other)
+    pairs = combinations(sorted(voters), 2)
     return next((f"the link between {a} and {b}" for a, b in pairs if is_cut(state, a, b)), "")
 
 

@@ -202,7 +202,7 @@ function HostDialog({ volume: { name }, onClose }) {
   const hosts = useHostOptions("Choose a host");
   return html`<${ChangeDialog} kind="volume.move" title=${`Move ${name} to another host`} confirm="Move" dryRun method=${APPLY}
     request=${node ? { name, node } : null} success=${`Moving ${name}`} onClose=${onClose}>
-    <p>The volume is copied in the background. A volume also moves by itself to the host of the VM that attaches it.</p>
+    <p>The volume is copied in the background. A volume also moves automatically to the host of the VM that attaches it.</p>
     <${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />
   <//>`;
 }
