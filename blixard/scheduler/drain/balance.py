@@ -229,7 +229,8 @@ def can_migrate(state: ClusterState, vm: VmRecord, excluded_vms: Collection[str]
 def is_eligible_node(state: ClusterState, node: str) -> bool:
     """Return whether rebalancing may migrate VMs from and to the node."""
     is_down = state.nodes[node].silent_since_ms or unhealthy_reason(state, node)
-    return node not in state.cordons and not is_down
+    is_locked = state.maintenance_lock is not None and node in state.maintenance_lock.nodes
+    return node not in state.cordons and not (is_down or is_locked)
 
 
 def _node_load(state: ClusterState, name: str) -> _NodeLoad:

@@ -11,6 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.model.maintenance import MaintenanceLock
 from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
 from blixard.model.replicated.records import VmReport
@@ -128,6 +129,13 @@ def test_each_migration_is_allowed_and_improves_the_balance(
         for step in steps:
             state = check_and_apply(state, step, cordoned)
     assert select_rebalance_steps(state) == [], "rebalancing converges"
+
+
+def test_node_of_the_maintenance_lock_gets_no_vm() -> None:
+    state = with_vms(cluster("a", "b"), {f"v{at}": "a" for at in range(4)}, memory_mib=1500)
+    assert select_rebalance_steps(state)
+    lock = MaintenanceLock(owner="alice", nodes=("b",))
+    assert select_rebalance_steps(replace(state, maintenance_lock=lock)) == []
 
 
 def check_and_apply(state: ClusterState, step: StepRecord, cordoned: set[str]) -> ClusterState:
