@@ -106,7 +106,11 @@ class SimulatedCluster(OperatedCluster):
             is_cut = self.network.is_cut(source.name, name)
             return has_power and not is_cut and self.network.passes(host)
 
-        results = {address: ProbeResult(is_up(address.partition(":")[0])) for address in addresses}
+        def probe(host: str) -> ProbeResult:
+            drops = self.network.drops_jumbo_frames and STANDBY_SUFFIX not in host
+            return ProbeResult(lost_bytes=9000 * drops) if is_up(host) else ProbeResult(is_up=False)
+
+        results = {address: probe(address.partition(":")[0]) for address in addresses}
         if not all(result.is_up for result in results.values()):
             await asyncio.sleep(ECHO_ATTEMPTS * ECHO_SECONDS + CONNECT_SECONDS)
         return results

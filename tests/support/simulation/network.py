@@ -28,6 +28,8 @@ class Network:
         self._loop = running_loop()
         self._cuts: list[set[str]] = []
         self.failed_switch: int | None = None
+        self.drops_jumbo_frames = False
+        """Whether the first switch drops the full-size probes. Other packets have no size."""
         self._connections: dict[Callable[[], None], tuple[Process, Process]] = {}
 
     def connects(self, source: Process, target: Process) -> bool:

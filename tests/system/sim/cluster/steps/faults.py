@@ -208,6 +208,17 @@ def fail_switch(actor: Actor) -> None:
         network.fail_switch(None)
 
 
+@step(0.05)
+def drop_jumbo_frames(actor: Actor) -> None:
+    """Plans then avoid the first switch, although leases and calls still pass it."""
+    network = actor.world.network
+    require(not network.drops_jumbo_frames)
+    actor.did("switch 1 drops jumbo frames")
+    network.drops_jumbo_frames = True
+    actor.keep_fault(20, 45, 80)
+    network.drops_jumbo_frames = False
+
+
 @step(0.15)
 def jump_clock(actor: Actor) -> None:
     offsets = actor.world.system.clock_offsets
