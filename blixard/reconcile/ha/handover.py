@@ -12,6 +12,7 @@ from blixard.guard.messages import Instructions, Status
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ha.arming import is_acknowledged
 from blixard.scheduler.faults import is_reset_harmless
+from blixard.scheduler.ha.lost_network import has_lost_shared_cable
 from blixard.state.catch_up_status import is_catching_up
 from blixard.state.cluster import ClusterState
 
@@ -44,6 +45,8 @@ def needs_reset(
     A killed guest cannot exit while its shared pool hangs, and its pending writes could still reach
     the pool. Only a reset discards those writes.
     """
+    if has_lost_shared_cable(state, node):
+        return True
     lease = state.leases.get(node)
     if lease is None or status is None or not status.alive:
         return False

@@ -13,13 +13,14 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError
 from blixard.model.operation import BEFORE_SWITCH, MigrationWay, OperationState
 from blixard.model.replicated.commands import BeginMigration, CancelOperation
-from blixard.model.replicated.health import FLAPPING_LOSSES
+from blixard.model.replicated.health import FLAPPING_LOSSES, LinkRole
 from blixard.model.replicated.records import VmRecord
-from blixard.scheduler.faults import network_fault
+from blixard.scheduler.faults import has_hung_pool, network_fault
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.network.usage import has_networks_of, uplink_losses
+from blixard.state.nodes.links import link_faults
 
 MIGRATIONS_PER_NODE_MAX = 4
 """More migrations would only queue, and reserve the capacity that failovers need."""
@@ -39,6 +40,23 @@ def connected_nodes(state: ClusterState, vm: VmRecord) -> list[str]:
         if node not in flapping and not unreachable_since(state, node)
         if has_networks_of(state, node, vm)
     ]
+
+
+def has_lost_shared_cable(state: ClusterState, node: str) -> bool:
+    """Return whether a host has lost its first link, and an armed guest's network and pool with it.
+
+    Such a guest can neither migrate nor exit. Without a standby link, the host would be fenced.
+    """
+    faults = link_faults(state, node)
+    down = {f.peer for f in faults if f.role is LinkRole.PREFERRED and not f.lost_bytes}
+    peers = {voter.name for voter in state.voters() if not unreachable_since(state, voter.name)}
+    if state.ha_disarmed or not down or peers - down - {node}:
+        return False
+    return any(
+        network_fault(state, vm) and has_hung_pool(state, vm) and connected_nodes(state, vm)
+        for vm in state.vms_on(node)
+        if vm.is_armed and vm.location.is_shared
+    )
 
 
 def plan_live_migration(

@@ -12,7 +12,9 @@ from blixard.model.ha import HaMode, HaState
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.ha import SetHaArmed
+from blixard.model.replicated.health import LinkFault, LinkRole
 from blixard.model.vm import NicSpec
+from blixard.reconcile.ha.handover import needs_reset
 from blixard.reconcile.host.uplink_history import STABLE_SECONDS, UplinkHistory
 from blixard.scheduler.drain.balance_plan import plan_automatic_migration
 from blixard.scheduler.ha.lost_network import MIGRATIONS_PER_NODE_MAX
@@ -174,6 +176,25 @@ def test_vms_that_get_no_turn_to_migrate_fail_over_in_time() -> None:
     assert len(cluster.migrations()) == MIGRATIONS_PER_NODE_MAX
     cluster.run(20)
     assert not list(cluster.state.vms_on("n1"))
+
+
+@pytest.mark.parametrize("intact", ["nothing", "pool", "uplink", "link", "no other uplink"])
+def test_host_gives_up_its_lease_with_the_cable_of_its_link_network_and_pool(intact: str) -> None:
+    cluster = Lan()
+    cluster.add_pool_vm(nics=cluster.nics())
+    cluster.add_vm("plain", "n1", replicas="", ha=HaMode.NONE)
+    if intact != "pool":
+        cluster.report_pool("n1", "the mount blocks", is_hung=True)
+    if intact == "no other uplink":
+        cluster.report_uplink("n2", "n3")
+    peers = ("n2",) if intact == "link" else ("n2", "n3")
+    cluster.report_health(
+        "n1",
+        networks={} if intact == "uplink" else {"lan": "no uplink: restore it"},
+        lost_uplinks=UNSET if intact == "uplink" else ("lan",),
+        link_faults=tuple(LinkFault(peer, f"{peer}:7002", LinkRole.PREFERRED) for peer in peers),
+    )
+    assert needs_reset(cluster.state, "n1", (), None) == (intact == "nothing")
 
 
 def test_losses_are_counted_until_the_uplink_is_stable() -> None:
