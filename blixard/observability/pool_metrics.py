@@ -28,6 +28,10 @@ class PoolMetrics:
             "blixard_pool_fencing_safe",
             "1 if a shared pool is safe for failover on this node, and 0 otherwise.",
         )
+        self._missing_images = gauge(
+            "blixard_pool_missing_images",
+            "Images that the VMs in a directory pool need, and of which the pool has no copy.",
+        )
         self._mount = Gauge(
             "blixard_pool_mount_info",
             "Always 1. The labels describe this node's mount of a storage pool.",
@@ -54,9 +58,14 @@ class PoolMetrics:
                 self._mount_labels[pool] = labels
                 self._mount.labels(*labels).set(1)
 
+    def set_missing_images(self, pool: str, count: int) -> None:
+        """Record how many images have yet to be copied to a pool."""
+        self._missing_images.labels(pool).set(count)
+
     def forget(self, pool: str) -> None:
         """Remove the series of a pool that this node no longer has."""
-        for gauge in (self._available, self._size, self._free, self._degraded, self._safe):
+        sizes = (self._size, self._free, self._missing_images)
+        for gauge in (self._available, *sizes, self._degraded, self._safe):
             with suppress(KeyError):
                 gauge.remove(pool)
         self._forget_mount(pool)

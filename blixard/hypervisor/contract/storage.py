@@ -147,7 +147,7 @@ class StorageDriver(Protocol):
     async def save_state(
         self, path: str, kind: str, epoch: int, content: bytes, run: BlockingRunner
     ) -> None:
-        """Store data that another host needs in order to take over a root disk in a shared pool.
+        """Store data that another host needs in order to take over a root disk in a pool.
 
         Older epochs of that kind are removed. The guest may be running.
         """

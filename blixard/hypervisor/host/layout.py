@@ -49,9 +49,10 @@
     <pool>/blixard-shared-<id>/ or blixard-local-<id>-<node>/
       vms/<uuid>/
         root.qcow2             a root disk; the VM's other files stay in <data>/vms/<uuid>/
-        boot-<epoch>.state     copies of the files that another node needs for a failover from a
-        snapshots-<epoch>.state  shared pool; see blixard.reconcile.vm.takeover
+        boot-<epoch>.state     copies of the files that a host needs in order to take over the
+        snapshots-<epoch>.state  disk; see blixard.reconcile.vm.takeover
       volumes/<uuid>.qcow2     a volume
+      images/<sha256>          a copy of an image; see blixard.reconcile.pools.image_copies
       standby/<uuid>/          a replica, in a local pool; see blixard.replication.locations
       descriptions/            the records of the pool's root disks and volumes
       nodes/<node>.<token>     lets other nodes verify that they mount the same file system
@@ -294,6 +295,15 @@ class Layout:
     def volume(self, uuid: str) -> Path:
         """Return the path of a volume's file."""
         return self.volumes / f"{uuid}.qcow2"
+
+    @property
+    def images(self) -> Path:
+        """The directory of a pool's copies of images."""
+        return self.vms.with_name("images")
+
+    def image(self, sha256: str) -> Path:
+        """Return the path of a pool's copy of an image."""
+        return self.images / sha256
 
     @property
     def incoming_notes(self) -> Path:

@@ -20,7 +20,7 @@ from blixard.hypervisor.disks.snapshot_ids import release_id
 from blixard.hypervisor.host import description_files, locks, pools
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
-from blixard.hypervisor.host.layout import UUID, Layout, root_of
+from blixard.hypervisor.host.layout import UUID, Layout, is_in_pool, is_shared, root_of
 from blixard.hypervisor.storage.copying import ExtentReader, data_extents
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolRecord
@@ -133,13 +133,16 @@ class DirectoryDriver:
     async def save_state(
         self, path: str, kind: str, epoch: int, content: bytes, run: BlockingRunner
     ) -> None:
-        directory = Path(path).parent
+        directory, is_local_pool = Path(path).parent, is_in_pool(path) and not is_shared(path)
 
         def write() -> None:
-            make_directory(directory)
+            # In a local pool, a new directory could be in the way of a VM that returns to the node.
+            if not is_local_pool:
+                make_directory(directory)
             write_private(directory / f"{kind}-{epoch}.state", content)
-            for older_epoch, file in _state_files(directory, kind).items():
-                if older_epoch < epoch:
+            for other_epoch, file in _state_files(directory, kind).items():
+                # A local pool has one writer, whose epoch a state restore can lower.
+                if other_epoch < epoch or (other_epoch > epoch and is_local_pool):
                     file.unlink(missing_ok=True)
 
         await run(write)

@@ -33,6 +33,7 @@ from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.access import HungPoolError
+from blixard.reconcile.pools.image_copies import ImageCopier
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
@@ -122,7 +123,8 @@ class PoolLoop:
         if not pool.spec.capabilities.files:
             jobs = [self._run_network_pool(name), self._save_failover_files(name)]
         else:
-            jobs = [self._run(name, wakeup, tester)]
+            copier = ImageCopier(ports, name, partial(self._metrics.set_missing_images, name))
+            jobs = [self._run(name, wakeup, tester), copier.run()]
         if pool.spec.capabilities.blocklist:
             jobs += [CephClientLoop(ports, name).run(), LostLockRecovery(ports, name).run()]
         elif pool.spec.shared:

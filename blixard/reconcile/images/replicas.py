@@ -12,6 +12,7 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -19,7 +20,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import EMPTY_BASE_SHA256
+from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat
 from blixard.model.replicated.commands import PLACING_LEVEL, Body, ReportImage
 from blixard.model.replicated.records import Outcome
 from blixard.model.transfer import Priority, Transfer
@@ -71,6 +72,7 @@ class ImageReplicas:
 
     def __init__(self, ports: ImageReplicaPorts) -> None:
         self._ports = ports
+        self._import_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     @asynccontextmanager
     async def hold_imported(self, sha256: str) -> AsyncIterator[None]:
@@ -152,6 +154,17 @@ class ImageReplicas:
         if not await in_thread(self._ports.images.path(sha256).exists):
             async with self.hold(sha256, on_progress=on_progress):
                 pass
+
+    async def import_copy(self, sha256: str, fd: int, image_format: ImageFormat) -> None:
+        """Store an image from an open file, unless this node has the image. The caller records it.
+
+        :raises BlixardError: if the file has other content, or does not fit.
+        """
+        async with self._import_locks.setdefault(sha256, asyncio.Lock()):
+            if not await self.is_stored(sha256):
+                await self._ports.images.import_fd(
+                    fd, declared_format=image_format.value, expected_sha256=sha256
+                )
 
     def path(self, sha256: str) -> Path:
         """Return the path that an image has, or will have, in the store."""

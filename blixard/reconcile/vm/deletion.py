@@ -73,7 +73,10 @@ async def _retain_files(ports: ReconcilePorts, vm: VmRecord, observed: Observati
             if snapshot.name not in kept:
                 await admit_overwrite(ports, vm)
                 await backend.snapshot_delete(vm.uuid, snapshot.name)
-        await FailoverFiles(ports).save(vm, vm.location.pool)
+        if vm.location.is_shared:
+            await FailoverFiles(ports).save(vm, vm.location.pool)
+        else:
+            await FailoverFiles(ports).try_save(vm)
     elif vm.is_recovered and vm.kept_snapshots and not kept:
         # A failover has brought the snapshots' metadata here, but no domain to delete them from.
         await in_thread(partial(write_or_remove, files.snapshot_note, b""))

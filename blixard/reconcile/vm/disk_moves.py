@@ -25,7 +25,7 @@ from blixard.reconcile.vm.pool_files import disk_exists, relocate_snapshots, rem
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.disk_moves import move_blocker
-from blixard.state.pools.disks import StoredDisk, find_disk
+from blixard.state.pools.disks import StoredDisk, find_disk, is_shared
 
 _log = structlog.get_logger(__name__)
 
@@ -189,7 +189,7 @@ class DiskMover:
         try:
             if may_start:
                 await refuse_foreign_snapshots(ports.backend, ports.pools.paths, [disk], "the move")
-            if may_start and vm is not None and not disk.ref.volume:
+            if may_start and vm and not disk.ref.volume and is_shared(ports.state(), target):
                 await FailoverFiles(ports).save(vm, target)
             progress = _Progress(ports, disk, vm, self._on_progress)
             moved = await ports.backend.move_disk(move, progress.update)

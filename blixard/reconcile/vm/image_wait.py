@@ -6,7 +6,10 @@ import asyncio
 
 from msgspec import UNSET
 
+from blixard.model.errors import BlixardError
+from blixard.model.image import ImageFormat
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.pools.image_copies import load_image
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.image_progress import ImageProgressReporter, ReportCallback
 
@@ -39,9 +42,7 @@ class ImageWaiter:
             async with waiting:
                 self.cancel_if_obsolete()
                 for name, sha256 in needed:
-                    await self._ports.images.fetch_if_missing(
-                        sha256, ImageProgressReporter(record, name, self._report)
-                    )
+                    await self._fetch(record, name, sha256)
         except TimeoutError:
             if not waiting.expired():
                 raise
@@ -49,6 +50,22 @@ class ImageWaiter:
         finally:
             self._cancel_scope = None
         return True
+
+    async def _fetch(self, record: VmRecord, name: str, sha256: str) -> None:
+        """Fetch an image from other nodes, or else load the copy in the VM's pool."""
+        ports = self._ports
+        try:
+            progress = ImageProgressReporter(record, name, self._report)
+            await ports.images.fetch_if_missing(sha256, progress)
+        except BlixardError:
+            pool = ports.state().pools.get(record.location.pool)
+            if pool is None or not pool.spec.capabilities.files:
+                raise
+            layout = ports.pools.paths.layout(pool.spec.name)
+            image_format = record.image_format if sha256 == record.image_sha256 else ImageFormat.RAW
+            if not await load_image(ports.images, ports.pools, pool, layout, sha256, image_format):
+                raise
+            await ports.images.record(sha256)
 
     def cancel_if_obsolete(self) -> None:
         """End the wait if the VM is being deleted or redefined. Call this when its record changes.

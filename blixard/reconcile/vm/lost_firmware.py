@@ -81,7 +81,7 @@ async def _examine_stopped(
     if recorded.discarded:
         await files.replace(recorded.discarded, BootState())
     content = await files.read()
-    if vm.location.is_shared and (missing := missing_parts(vm, content)):
+    if vm.location.pool and (missing := missing_parts(vm, content)):
         await _load_from_pool(ports, files, vm, missing)
         content = await files.read()
     intact = intact_parts(vm.spec, content)
@@ -103,6 +103,6 @@ async def _load_from_pool(
     copy = await load_boot_state(ports, vm)
     if parts := [part for part in missing if part in intact_parts(vm.spec, copy)]:
         _log.warning(
-            "restoring firmware state from the shared pool", vm=vm.name, lost=describe_parts(parts)
+            "restoring firmware state from the pool", vm=vm.name, lost=describe_parts(parts)
         )
         await files.replace(parts, copy)

@@ -30,6 +30,7 @@ from blixard.reconcile.vm.cloud_init_results import RESULTS_LEVEL, keep_with_sna
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.plan import Step
 from blixard.reconcile.vm.pool_files import admit_overwrite
+from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.pools.disks import disks_of
 
 _log = structlog.get_logger(__name__)
@@ -163,6 +164,8 @@ class SnapshotReconciler:
         if task.action is SnapshotAction.REPORT_READY:
             ready = ready_record(record, task, observed)
             await self._keep_result(ready, record.report.console_offset if ready.memory else None)
+            # A snapshot that is reported as ready should survive the loss of the data directory.
+            await FailoverFiles(self._ports).try_save(record)
             await self._report(snapshot, ready)
         elif task.action is SnapshotAction.REPORT_GONE:
             await self._keep_result(snapshot, None)

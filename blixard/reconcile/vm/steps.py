@@ -163,7 +163,7 @@ class StepExecutor:
         must_exist = self._admission.disks.root_disk_must_exist(record)
         if record.root_disk_created is False:
             await forget_lost_root_disk(self._ports, record, observed)
-        elif observed is None and must_exist and record.location.is_shared:
+        elif observed is None and must_exist and record.location.pool:
             await restore_host_files(self._ports, record)
         async with self._desired_domain(record) as domain:
             # The admission has seen the disk, but `virsh undefine --remove-all-storage` removes

@@ -1,6 +1,7 @@
-"""Copies a VM's host-local files to its shared pool, so that the VM can fail over.
+"""Copies a VM's host-local files to the pool of its root disk, and loads those copies.
 
-A shared pool is a storage pool that several hosts can use, for example over NFS or in Ceph.
+Another host needs the copies for a failover from a shared pool. The same host needs the copies
+after the loss of its data directory.
 
 libvirt keeps the UEFI variables, the TPM state and the metadata of snapshots on the VM's host. The
 VM's node saves these files with the root disk after each change. Each copy is named by the epoch of
@@ -17,6 +18,7 @@ from functools import partial
 from typing import NamedTuple
 
 import msgspec
+import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.host import nvram_tpm
@@ -33,10 +35,13 @@ from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Effect
 from blixard.state.catch_up_status import needs_scan
 from blixard.state.pools.capabilities import capabilities_of
-from blixard.state.pools.disks import disks_of, is_shared, root_disk
+from blixard.state.pools.disks import disks_of, root_disk
 from blixard.state.vm.firmware_state import (
     missing_parts,
 )
+from blixard.state.vm.lost_disks import lost_disks
+
+_log = structlog.get_logger(__name__)
 
 NEGATIVE_CACHE_MS = 90_000
 """How long an NFS client may deny that another host's new file exists: 60 s, and a margin."""
@@ -71,7 +76,8 @@ class FailoverFiles:
         self._earlier, self._saved, errors = self._saved, {}, []
         for vm in state.vms_on(node):
             is_idle = not (vm.deleting or vm_activities.has_effect(vm, Effect.RELOCATES))
-            if vm.location.pool == pool and is_idle and vm.report.state is not VmState.CREATING:
+            has_disk = vm.report.state is not VmState.CREATING and "" not in lost_disks(vm)
+            if vm.location.pool == pool and is_idle and has_disk:
                 try:
                     await self.save(vm, pool, is_periodic=True)
                 except BlixardError as error:
@@ -79,12 +85,14 @@ class FailoverFiles:
         return errors
 
     async def save(self, vm: VmRecord, pool: str, *, is_periodic: bool = False) -> None:
-        """Update a VM's copies in a pool, if the pool is shared."""
+        """Update a VM's copies in a pool. A local pool must have the VM's root disk."""
         ports = self._ports
-        if not (_has_boot_state(vm) or vm.kept_snapshots) or not is_shared(ports.state(), pool):
+        if not (_has_boot_state(vm) or vm.kept_snapshots) or pool not in ports.state().pools:
             return
         files = ports.files(vm.uuid)
         disk = str(ports.pools.paths.disk(root_disk(vm), pool))
+        # A restore or a disk move can replace the directory that holds the copies.
+        generation = vm.config_revision, vm.location.turn
         # The periodic save skips a paused guest. Such a guest changes nothing, and after a live
         # migration its files are outdated until the guest resumes.
         is_paused = is_periodic and vm.report.state is VmState.PAUSED
@@ -96,18 +104,25 @@ class FailoverFiles:
                 tpm = await ports.backend.read_tpm_state(vm.uuid)
             content = msgspec.msgpack.encode((variables, tpm))
             copy = _Copy(disk, _BOOT, vm.permit_epoch)
-            digest = hashlib.sha256(content).digest()
+            digest = hashlib.sha256(content).digest(), generation
             if not missing_parts(vm, BootState(variables, tpm)):  # Otherwise keep the good copy.
                 if (variables or tpm) and self._earlier.get(copy) != digest:
                     await self._write(pool, copy, content)
                 self._saved[copy] = digest
         if vm.kept_snapshots:
             copy = _Copy(disk, _SNAPSHOTS, vm.permit_epoch)
-            if self._earlier.get(copy) != vm.kept_snapshots:
+            if self._earlier.get(copy) != (vm.kept_snapshots, generation):
                 metadata = await ports.backend.export_snapshots(vm.uuid)
                 states = await in_thread(partial(_read_snapshot_states, vm, files))
                 await self._write(pool, copy, msgspec.msgpack.encode((metadata, states)))
-            self._saved[copy] = vm.kept_snapshots
+            self._saved[copy] = vm.kept_snapshots, generation
+
+    async def try_save(self, vm: VmRecord) -> None:
+        """Update a VM's copies, for a caller that must also succeed in a full pool."""
+        try:
+            await self.save(vm, vm.location.pool)
+        except BlixardError as error:
+            _log.warning("failed to save a VM's files in its pool", vm=vm.name, error=error.message)
 
     async def _write(self, pool: str, copy: _Copy, content: bytes) -> None:
         ports = self._ports
@@ -143,9 +158,9 @@ async def restore_host_files(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def load_boot_state(ports: ReconcilePorts, vm: VmRecord) -> BootState:
-    """Return the UEFI variables and the TPM state in the VM's shared pool; empty without a copy."""
+    """Return the UEFI variables and the TPM state in the VM's pool; empty without a copy."""
     disk = str(ports.pools.paths.files(vm).disk)
-    with file_errors("reading the firmware state in the shared pool"):
+    with file_errors("reading the firmware state in the pool"):
         saved = await ports.backend.storage(disk).load_state(disk, _BOOT)
     return BootState(*msgspec.msgpack.decode(saved, type=_Boot)) if saved else BootState()
 
@@ -153,7 +168,7 @@ async def load_boot_state(ports: ReconcilePorts, vm: VmRecord) -> BootState:
 async def _load_copies(ports: ReconcilePorts, vm: VmRecord) -> None:
     disk, files = str(ports.pools.paths.files(vm).disk), ports.files(vm.uuid)
     load = partial(ports.backend.storage(disk).load_state, disk)
-    with file_errors("taking over the shared disks"):
+    with file_errors("taking over the disks in the pool"):
         if _has_boot_state(vm):
             state = await load_boot_state(ports, vm)
             await in_thread(partial(nvram_tpm.write, files, state, secure_boot=vm.spec.secure_boot))

@@ -134,6 +134,9 @@ EXEMPT = {
     "removes a base image without clones, which is a cache of the image store": """
         hypervisor/storage/rbd_bases:_remove
     """,
+    "adds or removes a pool's copy of an image, which no disk has as its backing file": """
+        hypervisor/host/pool_images:remove_copies,_copy_data
+    """,
     "stores the current firmware state": """
         hypervisor/host/nvram_tpm:write_or_remove hypervisor/storage/directory:save_state
         hypervisor/host/nvram_tpm:store_for_snapshot hypervisor/libvirt/domain/nvram:write_variables
