@@ -224,8 +224,8 @@ def build_parser() -> argparse.ArgumentParser:
         nargs="*",
         metavar="HOST:PORT",
         help=(
-            "on a host that has lost its Raft log: join the rebuilt or restored cluster through a "
-            "node such as node1:8001, and exit"
+            "on a host that has lost its Raft log: join its cluster again through a node such as "
+            "node1:8001, and exit; the node keeps its VMs"
         ),
     )
     recovery_options.add_argument(

@@ -132,6 +132,7 @@ class Enrolment(Value, frozen=True):
     created_at_ms: int = 0
     expires_at_ms: int = 0
     revoked: bool = False
+    replaces: str = ""
 
 
 class Certificate(Value, frozen=True):

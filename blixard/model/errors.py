@@ -71,6 +71,7 @@ class Reason(StrEnum):
     QUORUM_NEEDS_NODE = "quorum_needs_node"  # the cluster has no quorum without the node
     NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
     NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs
+    MEMBER_ANSWERS = "member_answers"  # the member is running, so no host can replace it
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides
     OFFLINE_ONLY = "offline_only"  # the VM cannot be migrated live
     NO_DIRECT_PATH = "no_direct_path"  # migration or replication lacks a TCP path between nodes

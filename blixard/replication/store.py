@@ -271,6 +271,14 @@ class ReplicaStore:
         if (damage := self._damage.get(directory.name, health.damage)) is not None:
             raise ReplicaDamagedError(directory / damage[0], damage[1])
 
+    async def relink(self, uuid: str, pool_id: str) -> None:
+        """Note the pool of an existing replica, unless the node has another replica of the VM."""
+        if uuid in await self.uuids():
+            return  # Taking the lock would interrupt a transfer.
+        async with self._lock(uuid):
+            if await self._locations.pool_id(uuid) is None:
+                await self._locations.assign(uuid, pool_id)
+
     async def uuids(self) -> set[str]:
         """Return the UUIDs of the VMs that have a replica directory here."""
         with file_errors("listing the replicas"):

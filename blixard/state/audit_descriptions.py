@@ -216,7 +216,9 @@ def enrolment_fields(
         return ()
     new = body.enrolment
     uses = f"uses={new.uses_left}"
-    return (f"role={new.role.value}", uses, _ttl_field(new.created_at_ms, new.expires_at_ms))
+    ttl = _ttl_field(new.created_at_ms, new.expires_at_ms)
+    replaces = (f"replaces={new.replaces}",) if new.replaces else ()
+    return (f"role={new.role.value}", uses, ttl, *replaces)
 
 
 def policy_fields(before: ClusterState, command: c.Command, body: c.PutPolicy) -> tuple[str, ...]:
@@ -243,7 +245,10 @@ def admit_member_fields(
     """Return the new member's role and ID, and the enrolment token that it used."""
     enrolment_field = (f"enrolment={body.enrolment}",) if body.enrolment else ()
     witness = ("witness",) if body.member.is_witness else ()
-    return (f"role={body.member.role.value}", f"id={body.member.id}", *enrolment_field, *witness)
+    token = before.enrolments.get(body.enrolment)
+    replaces = (f"replaces_id={token.replaces_id}",) if token and token.replaces else ()
+    role = f"role={body.member.role.value}"
+    return (role, f"id={body.member.id}", *enrolment_field, *witness, *replaces)
 
 
 def change_member_fields(

@@ -50,12 +50,31 @@ def is_undecided(state: ClusterState, description: Description) -> bool:
 def scan_key(state: ClusterState, node: str, pool: str = "") -> str:
     """Identify a node's data directory or pool. A host that joins again is scanned again."""
     member = None if pool and state.pools[pool].spec.shared else state.members.get(node)
-    return f"{member.id if member else ''}/{state.pools[pool].id if pool else ''}"
+    return f"{member.id if member else ''}/{storage_id(state, pool)}"
 
 
 def needs_scan(state: ClusterState, node: str, pool: str = "") -> bool:
     """Return whether a node's data directory or pool may have data that is newer than the state."""
     return state.catch_up is not None and scan_key(state, node, pool) not in state.catch_up.scanned
+
+
+def needs_join_scan(state: ClusterState, node: str, pool: str = "") -> bool:
+    """Return whether a node has not compared its data directory or pool since the node joined.
+
+    The state is not outdated in that case, so only the node's VM loops wait for the scan.
+    """
+    member = state.members.get(node)
+    return member is not None and storage_id(state, pool) in (member.unscanned or ())
+
+
+def is_scan_due(state: ClusterState, node: str, pool: str = "") -> bool:
+    """Return whether a recovery or a join requires a scan of a node's data directory or pool."""
+    return needs_scan(state, node, pool) or needs_join_scan(state, node, pool)
+
+
+def storage_id(state: ClusterState, pool: str) -> str:
+    """Return the ID of a pool, or '' for the data directory."""
+    return state.pools[pool].id if pool else ""
 
 
 def is_catching_up(state: ClusterState, node: str) -> bool:

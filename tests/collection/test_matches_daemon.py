@@ -151,7 +151,7 @@ WITHOUT_A_MODULE = {
     "another method returns the same information": (
         "FollowOperation ListVmImageCopies GetNodeDiagnostics"
     ),
-    "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
+    "the cluster role uses the CLI for it": "EnterCluster LeaveCluster",
     "the role recover_site uses the CLI for it": "GetRestorePause DeclareLost",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Any
@@ -16,7 +17,7 @@ from blixard.cli.base.values import mapping, seconds, with_port
 from blixard.cli.views.members import enrolment_state, enrolment_table, members_details
 from blixard.cli.views.records import format_time
 from blixard.model.cluster import Member
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import ListProblemsReply
 from blixard.model.syntax.sizes import format_bytes
@@ -30,6 +31,13 @@ _JOIN_NOTE = """\
 note: this token is shown once; it admits {makes} until {until}. On the new host, run:
   sudo blixard cluster join {host}:8001 --token-file FILE"""
 _RELAY_NOTE = "A host with a home relay can omit the address, and then joins through the relay."
+_REJOIN_NOTE = """\
+If the host has lost only its Raft log, leave its daemon stopped, and run instead:
+  sudo blixardd --rejoin {host}:8001 --token-file FILE"""
+_REPLACEMENT_NOTE = (
+    "note: a reinstalled host keeps the VMs whose disks have survived if you do not remove it, and "
+    "run instead: blixard cluster token create --replace {name}"
+)
 _REMOVED_MESSAGE = "{name} is removed. To let it join again, run: blixard cluster token create"
 
 
@@ -176,16 +184,39 @@ async def locate(
         raise typer.Exit(FAILED)
 
 
-async def _warn_before_removal(session: Session, arguments: dict[str, Any]) -> None:
-    """Print the warnings of the demotion with which a removal starts."""
+async def _preview_removal(session: Session, arguments: dict[str, Any]) -> None:
+    """Print the warnings of a removal, and add the records that it deletes to the question."""
+    client, name = session.client, arguments["name"]
+    arguments["losses"] = ""
+    if arguments["data_lost"]:
+        try:
+            reply = await client.remove_member(name, data_lost=True, dry_run=True)
+        except BlixardError:  # The cluster is older, or the removal itself reports the obstacle.
+            vms = ", ".join(vm.spec.name for vm in await client.list_vms(node=name))
+            if vms:
+                arguments["losses"] = f", and delete those of {vms} that have no other copy"
+        else:
+            if deleted := _name_records(reply.deleted_vms, reply.deleted_volumes):
+                arguments["losses"] = f", and delete {deleted}"
+                session.print_note(_REPLACEMENT_NOTE.format(name=name))
+            return
     with suppress(BlixardError):  # the removal itself reports any obstacle
-        await session.client.set_member_role(arguments["name"], MemberRole.LEARNER, dry_run=True)
+        await client.set_member_role(name, MemberRole.LEARNER, dry_run=True)
+
+
+def _name_records(vms: Sequence[str], volumes: Sequence[str]) -> str:
+    kinds = {"VM": vms, "volume": volumes}
+    return " and ".join(
+        f"the {kind}{'s' * (len(names) > 1)} {', '.join(names)}"
+        for kind, names in kinds.items()
+        if names
+    )
 
 
 @command(
     "cluster remove",
-    prompt="Permanently remove {name} from the cluster",
-    resolve_arguments=_warn_before_removal,
+    prompt="Permanently remove {name} from the cluster{losses}",
+    resolve_arguments=_preview_removal,
 )
 async def remove(
     session: Session,
@@ -206,19 +237,34 @@ async def remove(
     The node may be down. The removal is refused if the node has VMs, volumes or the only replica of
     an image. The removal is also refused if the node may hold the last copy of another node's VM:
     it has the only replica, and the VM's own disks are lost or cannot be checked. The error lists
-    what --data-lost would delete and which VMs would be kept. See docs/operations/lost-host.md.
+    what --data-lost would delete and which VMs would be kept.
+
+    Do not remove a node whose host you reinstall: 'blixard cluster token create --replace' keeps
+    its VMs. See docs/operations/lost-host.md.
 
     Examples:
         blixard cluster remove node2
     """
     session.member = name
     node_vms = await session.client.list_vms(node=name) if data_lost else ()
-    await session.client.remove_member(name, data_lost=data_lost)
+    reply = await session.client.remove_member(name, data_lost=data_lost)
     uuids = {vm.uuid for vm in node_vms}
     kept = [vm for vm in await session.client.list_vms() if vm.uuid in uuids] if node_vms else []
+    kept_names = [vm.spec.name for vm in kept]
+    # The reply of an older cluster names no records.
+    deleted_vms = list(reply.deleted_vms) or sorted(
+        {vm.spec.name for vm in node_vms} - {*kept_names}
+    )
+    lists = {
+        "kept": kept_names,
+        "deleted_vms": deleted_vms,
+        "deleted_volumes": list(reply.deleted_volumes),
+    }
+    deleted = _name_records(deleted_vms, reply.deleted_volumes)
     session.show_result(
-        {"name": name, "removed": True} | ({"kept": [vm.spec.name for vm in kept]} if kept else {}),
+        {"name": name, "removed": True} | {key: names for key, names in lists.items() if names},
         _REMOVED_MESSAGE.format(name=name),
+        *([f"deleted {deleted}"] if deleted else []),
         *(
             (
                 f"{vm.spec.name} is kept on {vm.node}, from its replica, and is stopped: start "
@@ -254,7 +300,12 @@ async def backup(
     )
 
 
-@command("cluster token create")
+@command(
+    "cluster token create",
+    prompt="Let a host take the place of {replace}, whose former installation is erased or off for "
+    "good, or has lost only its Raft log",
+    prompt_if="replace",
+)
 async def create(
     session: Session,
     role: Annotated[
@@ -278,16 +329,35 @@ async def create(
             help="Lifetime of the token, such as 30m or 2d. Default: 1h.",
         ),
     ] = None,
+    replace: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NODE",
+            help="Admit one host in the place of this node, with its name, role and VMs. The node "
+            "must not answer. If the node's former host still runs guests on a shared pool, they "
+            "can run twice (split brain).",
+        ),
+    ] = None,
 ) -> None:
     """Create an enrolment token for joining hosts.
 
     The token is printed once, to standard output.
 
+    Use --replace for a host that has lost its system disk or its Raft log. The node keeps the VMs
+    whose disks have survived, and reports the other disks as lost. Its old certificate stops
+    working when the host joins. See docs/operations/lost-host.md.
+
     Examples:
         blixard cluster token create
         blixard cluster token create --uses 5 --ttl 2d
+        blixard cluster token create --replace node3
     """
-    text, record = await session.client.create_enrolment(role=role, uses=uses, ttl_seconds=ttl or 0)
+    if replace == "":
+        raise invalid("--replace", "missing: name a node")
+    session.member = replace or ""
+    text, record = await session.client.create_enrolment(
+        role=role, uses=uses, ttl_seconds=ttl or 0, replaces=replace or ""
+    )
     shown = {"id": record.id, "role": record.role.value, "uses": uses, "token": text}
     session.show(shown, lambda: f"{text}\n")
     admits = (
@@ -295,10 +365,14 @@ async def create(
         if uses == 1
         else f"{uses} hosts as {record.role.value}s"
     )
+    if replace:
+        admits = f"one host in the place of {replace}"
     host = session.client.addresses[0].host or "NODE"
     session.print_note(
         _JOIN_NOTE.format(makes=admits, until=format_time(record.expires_at_ms), host=host)
     )
+    if replace:
+        session.print_note(_REJOIN_NOTE.format(host=host))
     if enrolment.parse(text).relays:
         session.print_note(_RELAY_NOTE)
 

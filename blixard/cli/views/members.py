@@ -106,7 +106,7 @@ def enrolment_table(enrolments: Iterable[Enrolment], now_ms: int) -> str:
         (
             (
                 enrolment.id,
-                enrolment.role.value,
+                enrolment.role.value + (enrolment.replaces and f" (replaces {enrolment.replaces})"),
                 enrolment_state(enrolment, now_ms),
                 str(enrolment.uses_left),
                 format_time(enrolment.created_at_ms),

@@ -30,12 +30,16 @@ class MemberCalls(Calls):
         request = r.SetMemberRoleRequest(name=name, role=role, dry_run=dry_run)
         return present((await self._unary(request, r.MemberReply)).member, "member")
 
-    async def remove_member(self, name: str, *, data_lost: bool = False) -> None:
+    async def remove_member(
+        self, name: str, *, data_lost: bool = False, dry_run: bool = False
+    ) -> r.MemberReply:
         """Remove a member from the cluster permanently.
 
-        `data_lost` accepts the loss of the VMs, volumes and images that only this member has.
+        `data_lost` accepts the loss of the VMs, volumes and images that only this member has. The
+        reply names those VMs and volumes. With `dry_run`, nothing changes.
         """
-        await self._unary(r.RemoveMemberRequest(name=name, data_lost=data_lost), r.MemberReply)
+        request = r.RemoveMemberRequest(name=name, data_lost=data_lost, dry_run=dry_run)
+        return await self._unary(request, r.MemberReply)
 
     async def transfer_leadership(self, name: str) -> Member:
         """Transfer Raft leadership to another voter, and wait until that voter is the leader."""
@@ -67,12 +71,17 @@ class MemberCalls(Calls):
         await self._unary(request, r.LeaveClusterReply)
 
     async def create_enrolment(
-        self, *, role: MemberRole | None = None, uses: int = 0, ttl_seconds: int = 0
+        self,
+        *,
+        role: MemberRole | None = None,
+        uses: int = 0,
+        ttl_seconds: int = 0,
+        replaces: str = "",
     ) -> tuple[str, Enrolment]:
         """Create an enrolment token, and return its text and its record.
 
         The text cannot be retrieved later, because the cluster receives only a hash of the secret.
-        See `CreateEnrolmentRequest` for the defaults.
+        See `CreateEnrolmentRequest` for the defaults, and for `replaces`.
         """
         cluster = await self._unary(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
         text, stored = enrolment.mint(secrets.token_bytes, cluster.ca_sha256)
@@ -82,6 +91,7 @@ class MemberCalls(Calls):
             role=role,
             uses=uses,
             ttl_seconds=ttl_seconds,
+            replaces=replaces,
         )
         reply = await self._unary(request, r.EnrolmentReply)
         if (member := reply.relay_member) is not None:

@@ -64,7 +64,7 @@ class NodeRegistration:
                 if error.code is not Code.UNAVAILABLE or self._is_voter():
                     raise
                 is_behind = True
-        if self._state().cluster_id and not is_behind:
+        if self._state().cluster_id and not is_behind and not self._predates_join():
             return
         if not self._is_voter():
             on_status("waiting for the cluster to send its state")
@@ -79,14 +79,16 @@ class NodeRegistration:
     def _is_voter(self) -> bool:
         return self._engine.identity.node_id in self._engine.status().configuration.voters
 
+    def _predates_join(self) -> bool:
+        """An old snapshot can have the records and VMs of a former member with the same name."""
+        state, own_id = self._state(), self._engine.identity.node_id
+        is_known = state.member_by_id(own_id) or own_id in state.removed_members or self._is_voter()
+        return self._settings.node.name in state.members and not is_known
+
     async def _wait_for_state(self) -> None:
         """Wait until the leader has sent the state to this newly joined node."""
         async for _ in self._consensus.watch():
-            state, own_id = self._state(), self._engine.identity.node_id
-            # An old snapshot can have the records and VMs of a removed node with the same name.
-            namesake = state.members.get(self._settings.node.name)
-            is_outdated = namesake and namesake.id != own_id and own_id not in state.removed_members
-            if state.cluster_id and not is_outdated:
+            if self._state().cluster_id and not self._predates_join():
                 return
         raise BlixardError(
             Code.UNAVAILABLE, "the node stopped before it received the cluster state"

@@ -23,7 +23,7 @@ from blixard.security.pki import NODE_FILE
 
 
 async def rejoin(settings: Settings, addresses: Sequence[str], token: str) -> NodeIdentity:
-    """Join the host's recovered cluster while the daemon is stopped.
+    """Join the host's cluster again while the daemon is stopped.
 
     ``blixard cluster join`` needs a running daemon. That daemon would first be an empty cluster,
     which knows nothing of the networks and the security groups of the running guests.
@@ -45,10 +45,11 @@ async def _stage(settings: Settings, addresses: Sequence[str], token: str) -> No
     except BlixardError as error:
         if (error.code, error.field) != (Code.ALREADY_EXISTS, "name"):
             raise
-        # The cluster advises removing the member, which would delete the records of its VMs.
+        # At an older feature level, the cluster advises a removal, which deletes the VMs' records.
+        name = settings.node.name
         why = (
-            f"{settings.node.name} is already a member: see 'If a host cannot rejoin' in "
-            "docs/operations/disaster-recovery.md"
+            f"{name} is already a member: to keep its VMs, use a token from 'blixard cluster token "
+            f"create --replace {name}'"
         )
         raise BlixardError(error.code, why) from error
 
@@ -57,7 +58,10 @@ def _check_rejoin(settings: Settings, token: str) -> str:
     """Return the ID of the host's cluster. A join deletes the log and the keys."""
     data_dir = Path(settings.node.data_dir)
     if settings.consensus.engine == "etcd" or has_log(data_dir):
-        why = "this host has a log: start the daemon, and run 'blixard cluster join'"
+        why = (
+            "this host has a log: start the daemon, and run 'blixard cluster join'. If the Raft "
+            f"log is damaged or outdated, move {data_dir / 'raft'} away instead"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, why)
     require_stopped_daemon(settings)
     ca = authority.Authority(

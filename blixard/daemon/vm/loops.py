@@ -240,7 +240,12 @@ class VmLoops:
             ),
             on_failure=on_failure,
         )
-        self.catch_up = CatchUpLoop(ports, self._start_after_catch_up, on_failure=on_failure)
+        self.catch_up = CatchUpLoop(
+            ports,
+            self._start_after_catch_up,
+            on_reinstalled=self._autostart.assume_boot,
+            on_failure=on_failure,
+        )
         self.guest_ports = GuestPorts(
             hypervisor=backend,
             migrations=self._migrations,

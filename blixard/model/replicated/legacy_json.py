@@ -12,6 +12,7 @@ import msgspec
 from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"replaces":""}',
     b',"extra_limits":null}',
     b',"backups_from":""}',
     b',"packages":[]}',
@@ -73,8 +74,10 @@ _EMPTY_REQUEST_SUFFIXES = (
 
 Newer fields are always encoded last.
 """
-_UNCHANGED_REQUESTS = ({"name", "data_lost"}, {"removed", "data_lost"})
-"""The fields of the requests that remove a node. These requests have always sent `data_lost`."""
+_LEAVE_REQUEST = {"removed", "data_lost"}
+"""The fields of `LeaveClusterRequest`, which has always sent `data_lost`."""
+_REQUESTS_WITH_NEWER_DRY_RUN = ({"name", "role", "dry_run"}, {"name", "data_lost", "dry_run"})
+"""Most other requests have always sent `dry_run`."""
 _OMITTED_SEPARATELY = ("pool", "security_groups")
 """Version 0.13.0 omits each of these fields independently of the others of its feature level."""
 
@@ -115,9 +118,9 @@ def older_form(data: bytes) -> bytes:
     # In the requests for volumes, `node` is newer. Other requests have always ended with it.
     if data.endswith(b',"node":""}') and {"size_mib", "deletion_protection"} <= fields.keys():
         del fields["node"]
-    if set(fields) in _UNCHANGED_REQUESTS:
+    if set(fields) == _LEAVE_REQUEST:
         return data
-    if set(fields) == {"name", "role", "dry_run"}:  # most other requests have always sent dry_run
+    if set(fields) in _REQUESTS_WITH_NEWER_DRY_RUN:
         return _without_suffixes(data, (b',"dry_run":false}',))
     for name in fields.keys() & _SPEC_FIELDS:
         fields[name] = msgspec.Raw(_without_suffixes(bytes(fields[name]), _EMPTY_SPEC_SUFFIXES))

@@ -21,6 +21,8 @@ VOTERS_MAX = 7
 """Maximum number of voters. Seven tolerate three failures, and more would slow every change."""
 MEMBER_ID_MAX = 2**53 - 1
 """The largest member ID. JSON parsers lose precision on larger integers."""
+REPLACEMENT_LEVEL = 23
+"""Feature level from which a host can replace a member, and each join scans the host's storage."""
 
 
 class WitnessRecord(Value, frozen=True):
@@ -61,6 +63,9 @@ class MemberRecord(Value, frozen=True):
     there.
 
     `slow_flush_ms` is the duration of a flush of the member's log, and is set only for a slow disk.
+
+    `unscanned` lists the storage that the member has yet to compare with the state after its join:
+    '' for the data directory, and the IDs of local pools.
     """
 
     name: str
@@ -87,6 +92,7 @@ class MemberRecord(Value, frozen=True):
     paths: MemberPaths | UnsetType = UNSET
     standby_addresses: tuple[str, ...] | UnsetType = UNSET
     slow_flush_ms: int | UnsetType = UNSET
+    unscanned: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -115,7 +121,8 @@ class EnrolmentRecord(Value, frozen=True):
     Each join decrements `uses_left`; at 0 the token is rejected. `role` is the role of the joining
     hosts. A token with several uses never admits voters, because anyone who obtained it could take
     over the quorum. With `or_agent`, a host joins as an agent if the cluster already has the
-    maximum number of voters.
+    maximum number of voters. A replacement token admits one host in the place of the member whose
+    name and ID are `replaces` and `replaces_id`.
     """
 
     id: str
@@ -126,3 +133,5 @@ class EnrolmentRecord(Value, frozen=True):
     expires_at_ms: int
     revoked: bool = False
     or_agent: bool | UnsetType = UNSET
+    replaces: str | UnsetType = UNSET
+    replaces_id: int | UnsetType = UNSET

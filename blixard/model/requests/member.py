@@ -44,10 +44,14 @@ class SetMemberRoleRequest(Value, frozen=True):
 
 
 class RemoveMemberRequest(Value, frozen=True):
-    """`data_lost` accepts the loss of the VMs, volumes and images that only this member has."""
+    """`data_lost` accepts the loss of the VMs, volumes and images that only this member has.
+
+    `dry_run` returns the reply of the removal, but changes nothing.
+    """
 
     name: str = ""
     data_lost: bool = False
+    dry_run: bool = False
 
 
 class ResyncStateRequest(Value, frozen=True):
@@ -75,10 +79,15 @@ class TransferLeadershipRequest(Value, frozen=True):
 
 
 class MemberReply(Value, frozen=True):
-    """The member after the change; None if it was removed."""
+    """The member after the change; None if it was removed.
+
+    `deleted_vms` and `deleted_volumes` name the records that a removal has deleted.
+    """
 
     member: Member | None = None
     warnings: tuple[str, ...] = ()
+    deleted_vms: tuple[str, ...] = ()
+    deleted_volumes: tuple[str, ...] = ()
 
 
 class CreateEnrolmentRequest(Value, frozen=True):
@@ -87,6 +96,9 @@ class CreateEnrolmentRequest(Value, frozen=True):
     The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex). `uses`
     defaults to 1, and `ttl_seconds` to one hour. For a single-use token, `role` defaults to voter,
     or to agent if the cluster has enough voters. For other tokens it defaults to agent.
+
+    With `replaces`, the token admits one host in the place of that member, which must not answer.
+    The caller thereby confirms that the member's former installation will never run again.
     """
 
     id: str = ""
@@ -94,6 +106,7 @@ class CreateEnrolmentRequest(Value, frozen=True):
     role: MemberRole | None = None
     uses: int = 0
     ttl_seconds: int = 0
+    replaces: str = ""
 
 
 class ListEnrolmentsRequest(Value, frozen=True):

@@ -91,6 +91,10 @@ class AutostartLoop:
         """Start the loop. The consensus engine must have started."""
         self._task = spawn(self._run(), name="boot", on_failure=self._on_failure)
 
+    async def assume_boot(self) -> None:
+        """Let the loop find a new boot, because a reinstalled host has no record of a boot."""
+        await self._save_record(BootRecord(id=""), None)
+
     async def close(self) -> None:
         """Stop the loop. The daemon's next start continues from the file."""
         await cancel_and_wait(self._task)

@@ -1,9 +1,9 @@
-"""Compares this node's storage with a recovered state, before any other loop acts on that state."""
+"""Compares this node's storage with the state after a recovery or a join, before the VM loops."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
 import structlog
@@ -14,6 +14,7 @@ from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.host.layout import UUID
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.catch_up import CATCH_UP_LEVEL, CatchUp, FinishScan, UndecidedData
 from blixard.model.replicated.descriptions import DataKind
@@ -24,7 +25,7 @@ from blixard.reconcile.vm.plan import is_off
 from blixard.replication.index import ReplicaDamagedError
 from blixard.scheduler.recovery.catch_up import plan_catch_up
 from blixard.scheduler.recovery.findings import Finding, list_findings
-from blixard.state.catch_up_status import needs_scan
+from blixard.state.catch_up_status import is_scan_due, needs_scan
 from blixard.state.pools.disks import problem_on
 
 _log = structlog.get_logger(__name__)
@@ -41,6 +42,7 @@ class CatchUpLoop:
     """Runs until closed.
 
     :param start_loops: starts the loops that act on the node's guests and data.
+    :param on_reinstalled: called if the node has VMs, but its host has a new data directory.
     """
 
     def __init__(
@@ -48,20 +50,23 @@ class CatchUpLoop:
         ports: ReconcilePorts,
         start_loops: Callable[[], None],
         *,
+        on_reinstalled: Callable[[], Awaitable[None]],
         on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
         self._start_loops = start_loops
+        self._on_reinstalled = on_reinstalled
         self._on_failure = on_failure
         self._task: asyncio.Task[None] | None = None
         self._is_released = asyncio.Event()
 
     def start(self) -> None:
-        """Start the loop. Every recovery restarts the daemon, so the local state decides."""
+        """Start the loop. A recovery or a join restarts the daemon, so its state decides."""
         state = self._ports.state()
-        if not needs_scan(state, self._ports.node):
+        if not is_scan_due(state, self._ports.node):
             self._release()
-        if state.catch_up is not None:
+        member = state.members.get(self._ports.node)
+        if state.catch_up is not None or (member is not None and member.unscanned):
             self._task = spawn_restarting(
                 lambda: paced_in_background(self._run()),
                 name="catch-up",
@@ -96,7 +101,7 @@ class CatchUpLoop:
                 self._release()
             await self._wait_until(lambda: ports.state().level >= CATCH_UP_LEVEL)
         await ports.read_index()
-        if needs_scan(ports.state(), ports.node):
+        if is_scan_due(ports.state(), ports.node):
             await self._scan_node()
         self._release()
         await self._scan_pools()
@@ -117,6 +122,13 @@ class CatchUpLoop:
         await self._scan_pools(only_shared=True)
         undecided = await self._settle(findings)
         await self._scan_pools()
+        if not needs_scan(ports.state(), ports.node):
+            # After a mere join, the state already has the desired power and the replicas.
+            is_new = not any(finding.ref.kind is DataKind.NODE for finding in findings)
+            if is_new and ports.state().vms_by_node.get(ports.node):
+                await self._on_reinstalled()
+            await self._commit(FinishScan(undecided=undecided))
+            return
         refs = {data.ref for data in undecided}
         settled = [finding for finding in findings if finding.ref not in refs]
         report = FinishScan(
@@ -144,11 +156,24 @@ class CatchUpLoop:
 
     async def _scan_pools(self, *, only_shared: bool = False) -> None:
         for pool in self._due_pools(only_shared=only_shared):
+            if pool not in self._ports.state().pools:
+                continue  # deleted during the scan of another pool
             try:
+                if not needs_scan(self._ports.state(), self._ports.node, pool):
+                    await self._find_replicas(pool)
                 undecided = await self._settle(await self._find(pool, {}))
                 await self._commit(FinishScan(pool=pool, undecided=undecided))
             except BlixardError as error:
                 _log.warning("failed to catch up with a pool", pool=pool, error=str(error))
+
+    async def _find_replicas(self, name: str) -> None:
+        """Make the replicas in a local pool known again to a host with a new data directory."""
+        pools = self._ports.pools
+        pool, directory = self._ports.state().pools[name], pools.paths.layout(name).replicas
+        found = await pools.examine(pool, "replicas", lambda: sorted(directory.glob("*")))
+        for path in found:
+            if UUID.fullmatch(path.name):
+                await self._ports.replicas.relink(path.name, pool.id)
 
     async def _judge_again(self) -> None:
         for pool in sorted({data.ref.pool for data in self._undecided()}):
@@ -231,7 +256,7 @@ class CatchUpLoop:
             name
             for name, pool in state.pools.items()
             if pool.spec.shared or not only_shared
-            if needs_scan(state, node, name) and not problem_on(pool, node)
+            if is_scan_due(state, node, name) and not problem_on(pool, node)
         )
 
     def _has_examined_pools(self) -> bool:

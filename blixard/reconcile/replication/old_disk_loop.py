@@ -173,6 +173,7 @@ class OldDiskLoop:
                 await ports.live_copies.wait_if_ended(old_disk.vm)
             # Shared pools are left out, because the VM's new node uses the disks there.
             # Every local pool must respond, because the record does not name the disks' pools.
+            await self._require_recorded_pools(old_disk)
             layouts = (self._layout, *await ports.pools.require_local_layouts())
             with suppress(BlixardError):  # A full disk must not keep the VM's paths occupied.
                 await ports.descriptions.before_change(DataRef(DataKind.OLD_DISK, old_disk.id))
@@ -191,6 +192,14 @@ class OldDiskLoop:
         await ports.propose(
             ReportOldDisk(id=old_disk.id, paths=kept.paths, size_bytes=kept.size_bytes)
         )
+
+    async def _require_recorded_pools(self, old_disk: OldDiskRecord) -> None:
+        """Wait for the disks' pools, which a host that has joined again has yet to attach to."""
+        ports, known = self._ports, self._ports.state().pools
+        names = old_disk.origin.pools.values() if old_disk.origin else ()
+        own = [name for name in names if name in known and known[name].spec.includes(ports.node)]
+        if reason := await ports.pools.blocker(own):
+            raise BlixardError(Code.UNAVAILABLE, reason)
 
     async def _save_tpm_state(self, uuid: str) -> None:
         """Keep the TPM state with the disks, whose encryption keys may be sealed in the TPM."""

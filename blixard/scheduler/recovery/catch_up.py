@@ -1,4 +1,4 @@
-"""Decides what becomes of the data that a node finds after a state restore. Pure.
+"""Decides what becomes of the data that a node finds after a state restore or a join. Pure.
 
 The description with the highest version wins, so the order in which nodes return does not matter.
 The exception is a VM that has been used since the recovery: that copy stays in use.
@@ -17,7 +17,7 @@ from blixard.scheduler.recovery.described_records import prepared
 from blixard.scheduler.recovery.findings import Finding
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Effect
-from blixard.state.catch_up_status import is_settled, needs_scan, subject_of
+from blixard.state.catch_up_status import is_settled, needs_join_scan, needs_scan, subject_of
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions.history import is_in_history
 from blixard.state.replication.old_disks import has_awaited_old_disk
@@ -33,7 +33,10 @@ def plan_catch_up(state: ClusterState, finding: Finding) -> CatchUp | UndecidedD
     described, key = finding.description, subject_of(finding.description)
     is_news = not (is_in_history(state, described.version) or is_settled(state, described))
     verdict: _Judgement
-    if vm := described.deleted.vm if described.deleted else described.vm:
+    vm, place = described.deleted.vm if described.deleted else described.vm, finding.ref.pool
+    if needs_join_scan(state, finding.node, place) and not needs_scan(state, finding.node, place):
+        verdict = _still_undecided(state, finding) or _judge_after_join(state, finding, vm)
+    elif vm:
         verdict = _judge_vm(state, finding, vm, is_news=is_news)
     elif finding.ref.kind is DataKind.VOLUME:
         verdict = _judge_volume(state, finding) if is_news else None
@@ -54,6 +57,20 @@ def plan_catch_up(state: ClusterState, finding: Finding) -> CatchUp | UndecidedD
         is_first_hand=finding.is_first_hand,
     )
     return replace(command, change=changes.describe(state, command))
+
+
+def _judge_after_join(state: ClusterState, finding: Finding, vm: VmRecord | None) -> Verdict | None:
+    """Judge data against a state that has lost no history, so that no description is adopted.
+
+    The disks of a VM that belongs to another node become an old disk. Data without a record stays
+    in place, where it is listed as unused.
+    """
+    if vm is None or finding.ref.kind is not DataKind.VM or vm.node != finding.node:
+        return None
+    current = vm_of(state, vm.uuid)
+    if current is None or current.node == finding.node:
+        return None
+    return None if _is_cleanup_ordered(state, finding.node, current) else Verdict.SUPERSEDED
 
 
 def _judge_volume(state: ClusterState, finding: Finding) -> Verdict:

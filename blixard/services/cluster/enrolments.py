@@ -6,12 +6,15 @@ The client generates a token's secret and sends only its hash.
 from __future__ import annotations
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import EnrolmentRecord, MemberRole
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.services.base.context import CallContext, Decision
+from blixard.services.cluster.members import require_member
+from blixard.services.cluster.replacement import check_replaceable
 from blixard.services.views.members import address_view, enrolment_view
 from blixard.state.cluster import ClusterState
 
@@ -31,8 +34,29 @@ async def create_enrolment(ctx: CallContext, request: r.CreateEnrolmentRequest) 
         expires_at_ms=now_ms + (request.ttl_seconds or TTL_SECONDS) * 1000,
         or_agent=True if request.role is None and uses == 1 else UNSET,
     )
+    if request.replaces and ctx.stored_outcome() is None:
+        old = _member_to_replace(ctx.node_ctx.state, request)
+        await check_replaceable(ctx.node_ctx, old)
+        record = replace(
+            record, role=old.role, or_agent=UNSET, replaces=old.name, replaces_id=old.id
+        )
     await ctx.commit(lambda _: Decision(body=c.CreateEnrolment(enrolment=record)))
     return _reply(ctx, request.id)
+
+
+def _member_to_replace(state: ClusterState, request: r.CreateEnrolmentRequest) -> MemberRecord:
+    if request.role is not None:
+        raise invalid("role", "a host that replaces a member gets the role of that member")
+    if request.uses > 1:
+        raise invalid("uses", "only one host can replace a member")
+    if request.replaces in state.nodes and request.replaces not in state.members:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{request.replaces} has not joined since the cluster was recovered, so its host gets "
+            "its VMs back with an ordinary enrolment token",
+            field="replaces",
+        )
+    return require_member(state, request.replaces)
 
 
 async def list_enrolments(

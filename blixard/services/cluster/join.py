@@ -14,6 +14,7 @@ from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import (
     MEMBER_ID_MAX,
+    REPLACEMENT_LEVEL,
     MemberPaths,
     MemberRecord,
     MemberRole,
@@ -27,6 +28,7 @@ from blixard.services.audit.service import record_denied
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ports import ClusterSwitch
+from blixard.services.cluster.replacement import check_replaceable
 from blixard.services.replication.last_copies import check_before_leaving
 from blixard.services.validation.version_gate import check_levels
 from blixard.services.views.members import address_view
@@ -73,11 +75,12 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
     witness = WitnessRecord(version=request.version, level=request.level)
 
     def decide(state: ClusterState) -> Decision:
-        if admitted := _interrupted_rejoin(state, request, peer_id):
+        enrolment = state.enrolments.get(ctx.call.principal.name)
+        is_replacement = enrolment is not None and enrolment.replaces
+        if not is_replacement and (admitted := _interrupted_rejoin(state, request, peer_id)):
             _check_renewal_token(ctx)
             spend = c.RevokeEnrolment(id=ctx.call.principal.name)
             return Decision(body=spend, memo=str(admitted.id).encode())
-        enrolment = state.enrolments.get(ctx.call.principal.name)
         member = MemberRecord(
             name=request.name,
             id=_generate_member_id(node_ctx, state),
@@ -85,6 +88,7 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
             address=request.address,
             witness=witness if request.witness else UNSET,
             paths=_member_paths(state, request, peer_id),
+            unscanned=_storage_to_scan(state, request),
         )
         body = c.AdmitMember(member=member, level=request.level, enrolment=ctx.call.principal.name)
         return Decision(body=body, memo=str(member.id).encode())
@@ -101,6 +105,11 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
                 "NAT needs a working transport.iroh.home_relay instead",
                 field="address",
             )
+    token = node_ctx.state.enrolments.get(ctx.call.principal.name)
+    if token is not None and token.replaces and ctx.stored_outcome() is None:
+        ctx.dry_run(decide(node_ctx.state).body)
+        # The member can have returned since the token was created.
+        await check_replaceable(node_ctx, node_ctx.state.members[request.name])
     outcome = await ctx.commit(decide)
     assert outcome is not None, "decide always returns a command"
     state, member_id = node_ctx.state, int(outcome.memo)
@@ -125,6 +134,16 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         ),
         agent=member.role is MemberRole.AGENT,
     )
+
+
+def _storage_to_scan(
+    state: ClusterState, request: r.JoinClusterRequest
+) -> tuple[str, ...] | UnsetType:
+    """Return the storage in which a joining host can have data from an earlier membership."""
+    if state.level < REPLACEMENT_LEVEL or request.witness:
+        return UNSET
+    local = (pool for pool in state.pools.values() if not pool.spec.shared)
+    return ("", *sorted(pool.id for pool in local if pool.spec.includes(request.name)))
 
 
 def _interrupted_rejoin(

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from itertools import compress
 
+import msgspec
 from msgspec.structs import replace
 
 from blixard.consensus.raft.membership import Membership
@@ -16,7 +17,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import MemberRecord, MemberRole
+from blixard.model.replicated.members import REPLACEMENT_LEVEL, MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import no_quorum_reason
 from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import replica_warnings
@@ -29,6 +30,7 @@ from blixard.services.replication.last_copies import (
 )
 from blixard.services.views.members import member_views
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes import removal
 
 QUORUM_WAIT_SECONDS = 3.0
 POLL_SECONDS = 0.1
@@ -109,23 +111,24 @@ class MemberService:
         if ctx.stored_outcome() is None and not request.data_lost:
             await check_before_removal(ctx.node_ctx, request.name)
             check_lost_node_has_no_vms(ctx.node_ctx.state, request.name)
+        if request.dry_run:
+            state = ctx.node_ctx.state
+            ctx.dry_run(*_removal_commands(state, request))
+            return _removal_reply(state, request.name)
         if ctx.stored_outcome() is None and request.name in ctx.node_ctx.state.members:
             await self._demote_for_removal(ctx, request)
 
         def decide(state: ClusterState) -> Decision:
-            member = state.members.get(request.name)
-            member_id = 0 if member is None else member.id
-            warnings = (
-                *replica_warnings.removal_warnings(state, request.name),
-                *coverage.removal_warnings(state, request.name),
-            )
-            return Decision(
-                body=c.RemoveMember(name=request.name, id=member_id, data_lost=request.data_lost),
-                memo="\n".join(warnings).encode(),
-            )
+            reply = _removal_reply(state, request.name)
+            # An older leader, which may get the retry, reads the memo as lines of warnings.
+            is_current = state.level >= REPLACEMENT_LEVEL
+            memo = msgspec.json.encode(reply) if is_current else "\n".join(reply.warnings).encode()
+            return Decision(body=_removal_commands(state, request)[-1], memo=memo)
 
         outcome = await ctx.commit(decide)
         assert outcome is not None, "decide always returns a command"
+        if outcome.memo.startswith(b"{"):
+            return msgspec.json.decode(outcome.memo, type=r.MemberReply)
         return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
     async def _demote_for_removal(self, ctx: CallContext, request: r.RemoveMemberRequest) -> None:
@@ -133,8 +136,7 @@ class MemberService:
             require_membership(ctx.node_ctx),
             require_member(ctx.node_ctx.state, request.name),
         )
-        demoted = c.ChangeMember(name=member.name, role=MemberRole.LEARNER)
-        removed = c.RemoveMember(name=member.name, id=member.id, data_lost=request.data_lost)
+        demoted, removed = _removal_commands(ctx.node_ctx.state, request)
         ctx.dry_run(demoted, removed)
         if member.name == (ctx.call.entry_node or ctx.node_ctx.node):
             raise BlixardError(
@@ -202,6 +204,22 @@ class MemberService:
         except BlixardError as error:
             return r.LocateMemberReply(error=error.message)
         return r.LocateMemberReply()
+
+
+def _removal_commands(state: ClusterState, request: r.RemoveMemberRequest) -> tuple[c.Body, ...]:
+    """Return the demotion and the removal. A node that a recovery has dropped needs no demotion."""
+    name, member = request.name, state.members.get(request.name)
+    removed = c.RemoveMember(name=name, id=member.id if member else 0, data_lost=request.data_lost)
+    return (c.ChangeMember(name=name, role=MemberRole.LEARNER), removed) if member else (removed,)
+
+
+def _removal_reply(state: ClusterState, name: str) -> r.MemberReply:
+    vms, volumes = removal.deleted_records(state, name)
+    warnings = (
+        *replica_warnings.removal_warnings(state, name),
+        *coverage.removal_warnings(state, name),
+    )
+    return r.MemberReply(warnings=warnings, deleted_vms=vms, deleted_volumes=volumes)
 
 
 def require_member(state: ClusterState, name: str) -> MemberRecord:

@@ -159,6 +159,7 @@ RPCS = (
             **SECRET,
             "ttl_seconds": seconds(ENROLMENT_SECONDS_MAX),
             "uses": Rule(_check_uses, {"maximum": ENROLMENT_USES_MAX}),
+            "replaces": optional(VM_NAME),
         },
     ),
     Rpc(r.ListEnrolmentsRequest, enrolments.list_enrolments),

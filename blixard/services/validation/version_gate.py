@@ -30,6 +30,7 @@ from blixard.model.replicated.firmware_state import (
 )
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
+from blixard.model.replicated.members import REPLACEMENT_LEVEL
 from blixard.model.requests import CreateVmRequest
 from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
 from blixard.model.restore_pause import INCARNATIONS_LEVEL
@@ -112,6 +113,10 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
         yield "conditions", CLOUD_INIT_WAIT_LEVEL
     if isinstance(request, r.SetMemberRoleRequest) and request.dry_run:
         yield "dry_run", ROLE_DRY_RUN_LEVEL
+    if isinstance(request, r.RemoveMemberRequest) and request.dry_run:
+        yield "dry_run", REPLACEMENT_LEVEL
+    if isinstance(request, r.CreateEnrolmentRequest) and request.replaces:
+        yield "replaces", REPLACEMENT_LEVEL
     rules = getattr(request, "rules", None)
     if isinstance(rules, ImageRules) and rules.streaming:
         yield "rules.streaming", c.STREAMING_LEVEL

@@ -92,6 +92,7 @@ def enrolment_view(record: EnrolmentRecord) -> Enrolment:
         created_at_ms=record.created_at_ms,
         expires_at_ms=record.expires_at_ms,
         revoked=record.revoked,
+        replaces=record.replaces or "",
     )
 
 

@@ -96,6 +96,13 @@ def set_armed(state: ClusterState, command: c.Command, body: SetHaArmed) -> Rule
     return replace(state, ha_disarmed=not body.armed), "ha"
 
 
+def disarm_node(state: ClusterState, node: str) -> ClusterState:
+    """Disarm all VMs of a node, and refuse any `ArmVms` that the node has proposed earlier."""
+    state = _disarmed(state, state.vms_on(node))
+    lease = state.leases.get(node)
+    return state if lease is None else leases.put(state, replace(lease, turn=lease.turn + 1))
+
+
 def after_disaster_recovery(state: ClusterState) -> ClusterState:
     """Return the state without leases or armed VMs.
 

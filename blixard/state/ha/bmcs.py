@@ -35,6 +35,13 @@ def drop(state: ClusterState, command: c.Command, body: DropBmc) -> RuleResult:
     return replace(state, bmcs=state.bmcs.discard(body.node)), body.node
 
 
+def unverified(state: ClusterState, node: str) -> ClusterState:
+    """Distrust a node's BMC until a new check has shown that the BMC belongs to the host."""
+    if (old := state.bmcs.get(node)) is None:
+        return state
+    return _put(state, BmcRecord(node, old.settings, old.password, old.revision))
+
+
 def request_check(state: ClusterState, command: c.Command, body: RequestBmcCheck) -> RuleResult:
     """Request a check of a node's BMC. The previous result stays valid until the check ends."""
     return _put(state, replace(_require(state, body.node), check_requested=True)), body.node

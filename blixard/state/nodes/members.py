@@ -13,9 +13,15 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
+from blixard.model.replicated.members import (
+    MEMBER_ID_MAX,
+    REPLACEMENT_LEVEL,
+    VOTERS_MAX,
+    MemberRecord,
+    MemberRole,
+)
 from blixard.state.cluster import ClusterState
-from blixard.state.nodes import enrolments, removal, witness
+from blixard.state.nodes import enrolments, removal, replacement, witness
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 
@@ -30,13 +36,10 @@ def is_from_non_member(state: ClusterState, command: c.Command) -> bool:
 
 def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleResult:
     """Add a member. Every member except the first needs an enrolment token."""
-    member = body.member
-    if member.name in state.members:
-        raise Refused(
-            Code.ALREADY_EXISTS,
-            f"{member.name} is already a member: choose another name, or remove that member first",
-            field="name",
-        )
+    member, token = body.member, state.enrolments.get(body.enrolment)
+    old = replacement.replaced_member(state, token, member) if token and token.replaces else None
+    if old is None:
+        _check_name_is_free(state, member.name, command.level)
     if not 1 <= member.id <= MEMBER_ID_MAX:
         raise Refused(Code.INVALID_ARGUMENT, f"invalid member ID {member.id}", field="id")
     if member.id in state.removed_members or state.member_by_id(member.id) is not None:
@@ -53,6 +56,9 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
         raise Refused(Code.CONFLICT, "the node that bootstraps the cluster is not a member yet")
     if state.members:
         state = enrolments.record_use(state, body.enrolment, member.role)
+    if old is not None:
+        member = replace(member, role=old.role, joined_at_ms=state.clock_ms)
+        return _put(replacement.retire(state, old, member), member)
     if member.is_witness:
         witness.check_admission(state, member)
     if member.role is MemberRole.VOTER:
@@ -66,6 +72,19 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
         else:
             _check_voter_limit(state)
     return _put(state, replace(member, joined_at_ms=state.clock_ms))
+
+
+def _check_name_is_free(state: ClusterState, name: str, level: int) -> None:
+    if name not in state.members:
+        return
+    message = f"{name} is already a member: choose another name, or remove that member first"
+    if level >= REPLACEMENT_LEVEL:
+        message = (
+            f"{name} is already a member: choose another name. If this host was that member and "
+            "has lost its system disk or its Raft log, join with a token from 'blixard cluster "
+            f"token create --replace {name}', which keeps the node's VMs"
+        )
+    raise Refused(Code.ALREADY_EXISTS, message, field="name")
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> RuleResult:

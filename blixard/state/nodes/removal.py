@@ -60,6 +60,13 @@ def check_deletion_protection(state: ClusterState, node: str) -> None:
     deletion_protection.check(volumes, "name")
 
 
+def deleted_records(state: ClusterState, node: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the names of the VMs and of the volumes whose records the node's removal deletes."""
+    state = _with_survivors_reassigned(state, node)
+    volumes = tuple(volume.name for volume in state.volumes_sorted() if volume.node == node)
+    return tuple(sorted(vm.name for vm in state.vms_on(node))), volumes
+
+
 def describe_data_loss(
     state: ClusterState, node: str, last_replica_reasons: Mapping[str, str] | None = None
 ) -> str:

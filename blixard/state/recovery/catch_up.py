@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -10,7 +11,14 @@ from blixard.model.replicated.catch_up import CatchUp, FinishScan, RecordOrigin,
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
-from blixard.state.catch_up_status import needs_scan, scan_key, subject_of
+from blixard.state.catch_up_status import (
+    is_scan_due,
+    needs_join_scan,
+    needs_scan,
+    scan_key,
+    storage_id,
+    subject_of,
+)
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.recovery import shared_records, vm_records
@@ -25,10 +33,10 @@ RuleResult = tuple[ClusterState, str]
 
 def check_proposer(state: ClusterState, command: c.Command, body: CatchUp | FinishScan) -> None:
     """Refuse a node that has nothing left to compare, because `CatchUp` can replace any record."""
-    node = command.proposer
-    if state.catch_up is None or not (
-        any(needs_scan(state, node, pool) for pool in ("", *state.pools))
-        or any(data.node == node for data in state.catch_up.undecided)
+    node, undecided = command.proposer, state.catch_up.undecided if state.catch_up else ()
+    if not (
+        any(is_scan_due(state, node, pool) for pool in ("", *state.pools))
+        or any(data.node == node for data in undecided)
     ):
         raise Refused(Code.PERMISSION_DENIED, f"node {node} has no data to catch up with")
 
@@ -49,6 +57,8 @@ def catch_up(state: ClusterState, command: c.Command, body: CatchUp) -> RuleResu
         # An earlier order to set the disks aside would omit their newer volumes.
         state = vm_records.keep_in_place(state, vm.node, {vm.uuid})
         state = vm_records.set_aside(state, vm, described.volumes, is_diverged=is_diverged)
+    if state.catch_up is None:  # The scan follows a join, and only a recovery gives origins.
+        return state, key
     origin = state.record_origins.get(key, RecordOrigin())
     origin = replace(origin, version=described.version, change=origin.change or body.change)
     return with_origin(state, key, origin), key
@@ -74,9 +84,15 @@ def _adopt(state: ClusterState, body: CatchUp) -> ClusterState:
 def finish_scan(state: ClusterState, command: c.Command, body: FinishScan) -> RuleResult:
     """Record a scan, and the facts about the node's guests and replicas that no description has."""
     node, progress = command.proposer, state.catch_up
-    assert progress is not None
     if body.pool and body.pool not in state.pools:
         raise Refused(Code.CONFLICT, f"pool {body.pool} was deleted concurrently")
+    if needs_join_scan(state, node, body.pool):
+        member = state.members[node]
+        rest = tuple(key for key in member.unscanned or () if key != storage_id(state, body.pool))
+        member = replace(member, unscanned=rest or UNSET)
+        state = replace(state, members=state.members.insert(node, member))
+    if progress is None:
+        return state, node
     for uuid in body.confirmed:
         if (origin := state.record_origins.get(uuid)) and origin.node == node:
             state = with_origin(state, uuid, replace(origin, is_confirmed=True))

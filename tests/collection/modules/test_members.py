@@ -30,6 +30,8 @@ async def test_member_changes_role_becomes_leader_and_is_removed(task: Task) -> 
         assert member(fails=True, leader=True)["msg"].startswith("leader: ")
         assert member(role="voter", leader=True)["member"]["leads"]
         assert not member(role="voter", leader=True)["changed"]
+        assert not any(member(check=item, replace=True)["changed"] for item in (True, False))
+        assert member(fails=True, replace=True, role="voter")["msg"].startswith("replace: ")
         gone = partial(task, "member", name="node2", state="absent")
         assert [gone(check=item)["changed"] for item in (True, False, False)] == [True, True, False]
         task("member", fails=True, name="node2")

@@ -94,6 +94,6 @@ async def test_member_id_is_not_given_away(
         await host.stop()
         shutil.rmtree(host.data_dir / "raft")
         saved.rename(attempt)
-    uses, reason = (2, "several hosts") if obstacle == "token for two" else (1, "cannot rejoin")
+    uses, reason = (2, "several hosts") if obstacle == "token for two" else (1, "--replace")
     with pytest.raises(BlixardError, match=reason):
         await rejoin_with_new_token(cluster, uses)

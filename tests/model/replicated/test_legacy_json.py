@@ -34,6 +34,8 @@ NEWER_FIELDS_BY_REQUEST = {
     r.GetVolumeRequest: {"wait_for_move"},
     r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels", "pool", "detach"},
     r.BackupVmRequest: {"detach"},
+    r.CreateEnrolmentRequest: {"replaces"},
+    r.RemoveMemberRequest: {"dry_run"},
     r.DrillVmBackupRequest: set[str](),
     r.ListOperationsRequest: {"tenant", "page_size", "page_token", "with_backups", "with_offsite"},
     r.CreateVmSnapshotRequest: {"disk_only"},

@@ -30,6 +30,8 @@ MIXES: dict[str, dict[str, float]] = {
         "lose_root_disk": 3,
         "lose_host_with_copies": 2,
         "replace_host": 0.5,
+        "lose_raft_log": 0.3,
+        "lose_system_disk": 0.3,
         "fail_over": 12,
         "restore_from_lost_host": 12,
         "return_to_old_disk": 4,

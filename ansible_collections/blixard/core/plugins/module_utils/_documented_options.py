@@ -280,6 +280,7 @@ MODULES = {
         'role': {'type': 'str', 'choices': ['voter', 'learner', 'agent']},
         'leader': {'type': 'bool', 'default': False},
         'data_lost': {'type': 'bool', 'default': False},
+        'replace': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
     },

@@ -2,10 +2,13 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Manages a node's Raft membership: its role, leadership and removal."""
+"""Manages a node's Raft membership: its role, leadership, replacement and removal."""
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import secrets
 import time
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
@@ -14,6 +17,8 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 POLL_SECONDS = 0.2
 """Polling interval. The API has no call that waits for a member."""
+PIN_DIGITS = 32
+"""How much of the CA certificate's hash an enrolment token contains."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -22,14 +27,19 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     :raises ApiError: if an option is invalid or an API call fails.
     """
     name = params["name"]
+    if params["replace"] and (params["state"] == "absent" or params["role"] or params["leader"]):
+        raise ApiError("invalid_argument", "cannot be combined with state=absent, role or leader", field="replace")
     member = _find_member(client, name)
     if params["state"] == "absent":
         result = dict(change_result(f"member {name}", member and _diff_fields(member), None, check_mode), member=None)
         if member and not check_mode:
             request = {"name": name, "data_lost": params["data_lost"]}
-            result.update(_warnings(client.call("MemberService/RemoveMember", request, params["wait_timeout"])))
+            reply = client.call("MemberService/RemoveMember", request, params["wait_timeout"])
+            result.update(_warnings(reply), **_deleted_records(reply))
         elif member:
             result.update(_preview_demotion(client, member))
+            if params["data_lost"]:
+                result.update(_preview_deletions(client, name))
         return result
     if member is None:
         missing = ApiError(
@@ -40,6 +50,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         if check_mode:
             return missing.check_mode_result(f"member {name}")
         raise missing
+    if params["replace"]:
+        return _allow_replacement(client, member, check_mode)
     wanted = {"role": params["role"] or member["role"], "leads": params["leader"] or member["leads"]}
     if wanted["role"] != "voter":
         if params["leader"]:
@@ -60,6 +72,42 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     except ApiError as error:
         raise error.with_partial(result)
     return dict(result, member=_find_member(client, name))
+
+
+def _allow_replacement(client: Client, member: dict, check_mode: bool) -> dict:
+    """Create a replacement token, unless the member answers."""
+    subject = f"replacement token for {member['name']}"
+    unchanged = {"changed": False, "member": member, "msg": f"member {member['name']} answers, and is not replaced"}
+    result = dict(change_result(subject, None, {"replaces": member["name"]}, check_mode), member=member)
+    if check_mode:
+        return unchanged if member["state"] in ("ready", "catching_up") else result
+    pin = client.call("ClusterService/GetClusterStatus", {})["ca_sha256"][:PIN_DIGITS]
+    token_id, secret = secrets.token_hex(6), secrets.token_urlsafe(32)
+    request = {"id": token_id, "secret_sha256": hashlib.sha256(secret.encode()).hexdigest(), "replaces": member["name"]}
+    try:
+        reply = client.call("MemberService/CreateEnrolment", request)
+    except ApiError as error:
+        if error.reason != "member_answers":
+            raise
+        return unchanged
+    parts = ["blxe", token_id, secret, pin]
+    relay_member = reply.get("relay_member")
+    if relay_member:
+        content = bytes.fromhex(relay_member["peer_id"]) + " ".join(relay_member["relays"]).encode()
+        parts.append(base64.urlsafe_b64encode(content).decode().rstrip("="))
+    return dict(result, enrolment_token="_".join(parts))
+
+
+def _deleted_records(reply: dict) -> dict:
+    return {key: reply[key] for key in ("deleted_vms", "deleted_volumes") if reply.get(key)}
+
+
+def _preview_deletions(client: Client, name: str) -> dict:
+    request = {"name": name, "data_lost": True, "dry_run": True}
+    try:
+        return _deleted_records(client.call("MemberService/RemoveMember", request))
+    except ApiError:  # an older cluster, or an obstacle that an earlier task of the play would remove
+        return {}
 
 
 def _warnings(reply: dict) -> dict:

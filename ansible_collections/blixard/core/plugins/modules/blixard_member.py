@@ -8,11 +8,11 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_member
-short_description: Set the Raft role of a Blixard node, or remove the node
+short_description: Set the Raft role of a Blixard node, or replace or remove the node
 version_added: "0.9.0"
 description:
-  - Changes the Raft role of a node, transfers leadership to the node, or removes the node. Requires
-    the admin role.
+  - Changes the Raft role of a node, transfers leadership to the node, lets a host take the node's
+    place, or removes the node. Requires the admin role.
   - To add nodes, use the playbook C(blixard.core.bootstrap). The playbook
     C(blixard.core.remove_node) migrates a node's VMs before it removes the node.
 options:
@@ -45,6 +45,17 @@ options:
       node has.
     type: bool
     default: false
+  replace:
+    description:
+      - Create an enrolment token with which one host takes the place of this node, after the host has
+        lost its system disk or its Raft log. The node keeps the VMs whose disks have survived.
+      - This confirms that the node's former installation will never run again.
+      - If the node answers, nothing changes, and no token is returned. Otherwise each run creates a
+        token, which is valid for one hour. Use C(no_log) for the task.
+      - Excludes O(state=absent), O(role) and O(leader).
+    type: bool
+    default: false
+    version_added: 0.19.0
   wait:
     description: Wait until the node's voting status matches O(role).
     type: bool
@@ -56,7 +67,7 @@ options:
 attributes:
   check_mode:
     support: partial
-    details: Shows the change and the VMs that would lose HA, but not whether the cluster would reject it.
+    details: Shows the change and the VMs that would lose HA or be deleted, but not whether the cluster would reject it.
   diff_mode:
     support: full
   action:
@@ -77,6 +88,13 @@ EXAMPLES = r"""
     name: node1
     role: voter
     leader: true
+
+- name: Let a reinstalled host take the place of node3
+  blixard.core.blixard_member:
+    name: node3
+    replace: true
+  register: replacement
+  no_log: true
 """
 
 RETURN = r"""
@@ -100,6 +118,23 @@ member:
     state:
       description: State of the node as observed by the leader, such as V(ready).
       type: str
+enrolment_token:
+  description: The token for C(blixard cluster join) or C(blixardd --rejoin).
+  type: str
+  returned: when O(replace=true) and the node does not answer, except in check mode
+  version_added: 0.19.0
+deleted_vms:
+  description: The names of the VMs whose records the removal deletes.
+  type: list
+  elements: str
+  returned: when the removal deletes VMs
+  version_added: 0.19.0
+deleted_volumes:
+  description: The names of the volumes whose records the removal deletes.
+  type: list
+  elements: str
+  returned: when the removal deletes volumes
+  version_added: 0.19.0
 msg:
   description: A short summary.
   type: str

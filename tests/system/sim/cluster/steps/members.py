@@ -1,4 +1,4 @@
-"""A step that removes a node, reinstalls its host, and joins the host again."""
+"""Steps in which a host loses its Raft log or its disks, and joins again."""
 
 from __future__ import annotations
 
@@ -7,12 +7,16 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
+from blixard.daemon.joining.rejoin import rejoin
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.members import REPLACEMENT_LEVEL
 from blixard.reconcile.deletion import entries
+from blixard.state.activities.vm_activities import activities
+from blixard.state.pools.disks import retained_disk, root_disk, volume_disk
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
 from tests.system.lab.sequences.model import LOCAL_POOL
-from tests.system.sim.cluster.actor import Actor, listed_in, step
+from tests.system.sim.cluster.actor import Actor, listed_in, require, step
 from tests.system.sim.cluster.checks.waiting import eventually
 from tests.system.sim.cluster.steps.faults import victim
 
@@ -37,11 +41,82 @@ def replace_host(actor: Actor) -> None:
         eventually(world, "a new node gets no vote", partial(missing_voters, actor))
 
 
-def join_again(actor: Actor, host: SimulatedHost) -> None:
+@step(0.1)
+def lose_raft_log(actor: Actor) -> None:
+    """The guests keep running, unless their lease ends."""
+    world = actor.world
+    require(actor.state.level >= REPLACEMENT_LEVEL)
+    with (
+        victim(actor, "loses its Raft log", is_only_fault=True) as host,
+        listed_in(world.exclusive, actor),
+    ):
+        host.kill()
+        shutil.rmtree(host.data_dir / "raft")
+        actor.keep_fault(1, 1, 25, 65)
+        eventually(world, "a host cannot replace its member", partial(_rejoin, actor, host))
+        threads.run(host.start())
+        eventually(world, "a replacement never ends", partial(_replacing, actor, host))
+
+
+@step(0.1)
+def lose_system_disk(actor: Actor) -> None:
+    """The pools survive. The host is idle, because the staged files of its work would be lost."""
+    world = actor.world
+    require(actor.state.level >= REPLACEMENT_LEVEL)
+    actor.wait_for(lambda: not world.faulty and _idle_hosts(actor), 60)
+    require(not world.faulty)
+    host = world[actor.pick(_idle_hosts(actor))]
+    actor.did(f"{host.name} loses its system disk")
+    with listed_in(world.faulty, host.name), listed_in(world.exclusive, actor):
+        host.cut_power()
+        world.data.losses.destroyed.update(_disks_in_data_directory(actor, host))
+        _discard_trash(host)
+        shutil.rmtree(host.data_dir)
+        actor.keep_fault(1, 25, 65)
+        join_again(actor, host, replaces=True)
+        eventually(world, "a replacement never ends", partial(_replacing, actor, host))
+
+
+def _idle_hosts(actor: Actor) -> list[str]:
+    state = actor.state
+    moves = [move for move in state.operations.values() if not move.ended or move.leftovers]
+    busy = {
+        *(vm.node for vm in state.vms.values() if activities(state, vm) or not vm.settled),
+        *(volume.node for volume in state.volumes.values() if volume.move or not volume.settled),
+        *(node for move in moves for node in (move.source, move.target)),
+        *(job.node for job in state.backup_operations.values() if not job.ended),
+        *(old_disk.node for old_disk in state.old_disks.values() if old_disk.awaited),
+    }
+    return [name for name in actor.world.hosts if name not in busy]
+
+
+def _disks_in_data_directory(actor: Actor, host: SimulatedHost) -> Iterator[str]:
+    state = actor.state
+    disks = (
+        *map(root_disk, state.vms.values()),
+        *map(volume_disk, state.volumes.values()),
+        *map(retained_disk, state.deleted_vms.values()),
+    )
+    return (disk.ref.uuid for disk in disks if disk.node == host.name and not disk.location.pool)
+
+
+def _rejoin(actor: Actor, host: SimulatedHost) -> Iterator[str]:
+    token, _ = actor.admin.create_enrolment(replaces=host.name)
+    threads.run(rejoin(host.load_settings(), [actor.entry.daemon.addresses["https"]], token))
+    yield from ()
+
+
+def _replacing(actor: Actor, host: SimulatedHost) -> Iterator[str]:
+    yield from missing_voters(actor)
+    if unscanned := actor.state.members[host.name].unscanned:
+        yield f"{host.name} has not scanned {unscanned}"
+
+
+def join_again(actor: Actor, host: SimulatedHost, *, replaces: bool = False) -> None:
     """Start a host that has no log, and join it to the cluster."""
     with listed_in(actor.world.standalone, host):
         threads.run(host.start())
-        eventually(actor.world, "a host cannot join", partial(_join, actor, host))
+        eventually(actor.world, "a host cannot join", partial(_join, actor, host, replaces))
         threads.run(host.restart_after_join())
 
 
@@ -72,8 +147,9 @@ def _remove(actor: Actor, host: SimulatedHost) -> Iterator[str]:
             yield error.message
 
 
-def _join(actor: Actor, host: SimulatedHost) -> Iterator[str]:
-    token, _ = actor.admin.create_enrolment(role=actor.world.roles[host.name])
+def _join(actor: Actor, host: SimulatedHost, replaces: bool) -> Iterator[str]:
+    options = {"replaces": host.name} if replaces else {"role": actor.world.roles[host.name]}
+    token, _ = actor.admin.create_enrolment(**options)
     actor.world.client_of(host).enter_cluster([actor.entry.daemon.addresses["https"]], token)
     yield from ()
 

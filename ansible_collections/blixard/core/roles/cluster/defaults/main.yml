@@ -3,4 +3,5 @@
 blixard_member_role: ""
 blixard_group: blixard
 blixard_api_port: 8001
+blixard_replace: []
 blixard_data_lost: false

@@ -29,6 +29,16 @@ argument_specs:
         description: Port of the nodes' HTTPS API, which a host uses to join.
         type: int
         default: 8001
+      blixard_replace:
+        description:
+          - The names of nodes whose hosts were reinstalled. Each of these hosts takes the place of
+            its node, which keeps the VMs whose disks have survived.
+          - This confirms that the former installations will never run again. A node that still
+            answers is not replaced. Set the variable for one run, and not in the inventory.
+        type: list
+        elements: str
+        default: []
+        version_added: 0.19.0
   remove:
     short_description: Drain a node and remove it from the cluster
     version_added: 0.9.0

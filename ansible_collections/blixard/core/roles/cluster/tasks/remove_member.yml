@@ -63,6 +63,7 @@
         msg: >-
           {{ blixard_remove }} {{ 'would be removed.' if ansible_check_mode else 'was removed.
           Remove it from the inventory.' }}
+          {{ blixard_removed.stdout_lines | default([]) | select('match', 'deleted ') | join(' ') }}
           {{ blixard_removed.stderr_lines | default([]) | select('search', 'warning:') | join(' ') }}
       changed_when: ansible_check_mode
 
