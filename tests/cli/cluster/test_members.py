@@ -125,6 +125,14 @@ async def test_removing_a_member_with_vms_requires_data_lost(run: Run, cluster: 
     assert set(cluster.node.state.members) == {"n1"}
 
 
+async def test_older_cluster_gets_no_dry_run_of_a_removal(run: Run, cluster: ApiNode) -> None:
+    await cluster.add_node(2)
+    await cluster.node.apply("web1", image="tiny-debian:1", on_node="n2")
+    cluster.edit("ListMembers", lambda reply: replace(reply, level=22))
+    result = await run("cluster", "remove", "n2", "--data-lost")
+    assert "delete those of web1 that have no other copy?" in result.err
+
+
 async def test_enrolment_tokens_are_created_listed_and_revoked(run: Run, cluster: ApiNode) -> None:
     cluster.edit("GetClusterStatus", lambda reply: replace(reply, ca_sha256="ab" * 32))
     result = await run("cluster", "token", "create")
