@@ -221,6 +221,7 @@ _POOL = _group(
     """,
     *_commands("cluster.pool", "create list show update delete"),
     *_commands("cluster.orphans", "orphans adopt"),
+    *_commands("cluster.pool_import", "import"),
 )
 _VOLUME = _group(
     "volume",
@@ -230,12 +231,20 @@ _VOLUME = _group(
     """,
     *_commands("vm.volume", "create list show resize move update delete"),
 )
+_UNUSED = _group(
+    "unused",
+    """Find, take back or delete the data that no VM uses.
+
+    The list has deleted VMs, old disks, the trash, orphans, and the disks of other clusters.
+    """,
+    *_commands("cluster.unused", "list adopt delete"),
+)
 _TRASH = _group(
     "trash",
     """Manage data that a node has set aside or refuses to delete.
 
     A cleanup moves data without a record to the trash, where the data expires. For deleted VMs,
-    see 'blixard vm undelete'.
+    see 'blixard vm undelete'. 'blixard unused list' shows both.
     """,
     *_commands("cluster.trash", "list add restore purge"),
 )
@@ -445,6 +454,7 @@ ROOT = Group(
             _IMAGE,
             _POOL,
             _VOLUME,
+            _UNUSED,
             _TRASH,
             _NETWORK,
             _SECURITY_GROUP,

@@ -39,6 +39,7 @@ from blixard.client.calls.security_groups import SecurityGroupCalls
 from blixard.client.calls.sessions import SessionCalls
 from blixard.client.calls.snapshots import SnapshotCalls
 from blixard.client.calls.trash import TrashCalls
+from blixard.client.calls.unused_data import UnusedDataCalls
 from blixard.client.calls.usage import UsageCalls
 from blixard.client.calls.vm_backups import VmBackupCalls
 from blixard.client.calls.vm_copies import VmCopyCalls
@@ -63,6 +64,7 @@ class AsyncClient(
     RestorePauseCalls,
     LostDiskCalls,
     TrashCalls,
+    UnusedDataCalls,
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,

@@ -148,6 +148,7 @@ _VM = _Service("VmService", ServiceGroup.VM_OPS, ResourceKind.VM)
 _VOLUME = _Service("VolumeService", ServiceGroup.VM_OPS, ResourceKind.VOLUME)
 _IMAGE = _Service("VmImageService", ServiceGroup.VM_IMAGES, ResourceKind.IMAGE)
 _TRASH = _Service("TrashService", ServiceGroup.VM_OPS)
+_UNUSED = _Service("UnusedDataService", ServiceGroup.VM_OPS)
 _OPERATION = _Service("OperationService", ServiceGroup.MIGRATION, ResourceKind.OPERATION)
 _SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
 _OFFSITE = _Service("OffsiteCopyService")
@@ -437,6 +438,12 @@ METHODS: tuple[Method, ...] = (
     _row(_TRASH, r.AddToTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
     _row(_TRASH, r.RestoreFromTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
     _row(_TRASH, r.PurgeTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
+    _row(_UNUSED, r.ListUnusedDataRequest, r.ListUnusedDataReply, "pool.write",
+         where=Routing.NODE),
+    _row(_UNUSED, r.AdoptUnusedDataRequest, r.AdoptUnusedDataReply, "pool.write", _REPLICATED,
+         where=Routing.NODE),
+    _row(_UNUSED, r.DeleteUnusedDataRequest, r.DeleteUnusedDataReply, "pool.write", _LOCAL,
+         where=Routing.NODE),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),

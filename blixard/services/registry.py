@@ -42,6 +42,7 @@ from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.tenants import rpcs as tenants
 from blixard.services.trash import rpcs as trash
+from blixard.services.unused import rpcs as unused
 from blixard.services.usage import rpcs as usage
 from blixard.services.usage.service import UsageService
 from blixard.services.validation.version_gate import check_levels
@@ -84,6 +85,7 @@ _SUBJECTS = (
     playbook,
     pools,
     trash,
+    unused,
     problems,
     replication,
     security_groups,

@@ -163,6 +163,7 @@ def test_every_list_can_be_watched() -> None:
 def test_a_dry_run_never_asks(performed: list[Any]) -> None:
     asking = {"vm backup restore": ["web1", "20270131-020000-5f3a9c01", "--replace"]}
     asking["vm cancel-copy"] = ["web1"]
+    asking["pool import"] = ["fast", "--old-cluster-is-off"]
     asking["vm rebuild"] = ["web1", "--image", "golden:2"]
     both = [path for path in COMMANDS if {"--yes", "--dry-run"} <= set(flags(COMMANDS[path]))]
     assert sorted(both) == sorted(asking)

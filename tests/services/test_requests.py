@@ -264,6 +264,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.AdoptDiskRequest("strays", ORPHAN_UUID, VmSpec(name="adopted")),
         r.AdoptDiskRequest("strays", ORPHAN_UUID, VmSpec(name="x")),
     ),
+    "UnusedDataService/AdoptUnusedData": (
+        r.AdoptUnusedDataRequest(id=ORPHAN_UUID),
+        r.AdoptUnusedDataRequest(id=ORPHAN_UUID, new_name="x"),
+    ),
     "PoolService/DeletePool": (r.DeletePoolRequest(name="old"), r.DeletePoolRequest(name="never")),
     "NodeService/CordonNode": (r.CordonNodeRequest(name="n4"), r.CordonNodeRequest(name="n1")),
     "NetworkService/SetNetwork": (
@@ -516,7 +520,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
         await prepare_lost_disk(node)
     if getattr(request, "name", "") == "copying":
         await prepare_live_copy(node)
-    if isinstance(request, r.AdoptDiskRequest):
+    if isinstance(request, r.AdoptDiskRequest | r.AdoptUnusedDataRequest):
         await prepare_orphan(node)
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
         return [item async for item in node.stream(key, request, **overrides)][-1]

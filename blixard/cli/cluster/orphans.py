@@ -33,8 +33,14 @@ _SETTINGS = {
 
 
 @command("pool orphans")
-async def orphans(session: Session, pool: Pool, node: Node = "") -> None:
+async def orphans(
+    session: Session,
+    pool: Annotated[str, typer.Argument(metavar="POOL", help="Name of a pool.")],
+    node: Node = "",
+) -> None:
     """List the disks that belong to no VM or volume.
+
+    'blixard unused list' shows these disks together with all other unused data.
 
     Examples:
         blixard pool orphans ceph
@@ -63,8 +69,8 @@ async def adopt(
 ) -> None:
     """Turn an orphaned disk into a stopped VM or a volume.
 
-    No data is copied. A disk does not record its VM's settings, so give at least the firmware. If
-    NAME exists and has lost its disk, the orphaned disk takes that place.
+    No data is copied. The VM gets the settings that you give. To restore its former settings, use
+    'blixard unused adopt'. If NAME exists and has lost its disk, the orphan takes that place.
 
     Examples:
         blixard pool adopt ceph 6f1d0c1e-8a52-4c57-9d0b-3f6a1c2b7e90 \\

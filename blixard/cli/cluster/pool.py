@@ -12,6 +12,7 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.cli.base.values import mapping, size_mib, text_file
+from blixard.cli.cluster.pool_import import report_existing_disks
 from blixard.model.errors import invalid
 from blixard.model.pool import Pool, PoolFencing, PoolNode, PoolSpec
 from blixard.model.pool_drivers import PoolDriver
@@ -154,6 +155,9 @@ async def create(
     spec = PoolSpec(name=name, path=path.rstrip("/") or path, shared=shared, **given)
     reply = await session.client.set_pool(spec, create_only=True, ceph_key=_key(ceph_key))
     session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is created"))
+    if reply.pool is not None and reply.pool.spec.capabilities.files:
+        nodes = [node.node for node in reply.pool.nodes if not node.problem]
+        await report_existing_disks(session, name, nodes)
 
 
 @command(

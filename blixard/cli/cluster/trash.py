@@ -53,8 +53,8 @@ async def add(session: Session, entry_id: EntryId, node: Node = "") -> None:
 async def restore(session: Session, entry_id: EntryId, node: Node = "") -> None:
     """Move data back to its former paths.
 
-    The data stays listed, and no cleanup removes it. See docs/operations/full-disk.md for how to
-    use the data.
+    The data stays listed, and no cleanup removes it. To turn disks into a VM or a volume, use
+    'blixard unused adopt' instead.
 
     Examples:
         blixard trash restore 3f9c1a7e52

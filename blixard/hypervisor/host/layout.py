@@ -80,7 +80,7 @@ from blixard.model.pool_drivers import CAPABILITIES, PoolDriver
 _OVERLAY_PREFIX, _CHANGES_PREFIX = "overlay-", "changes-"
 _MERGE_NOTE, _ROLLBACK_NOTE, _SNAPSHOT_NOTE = "merge.note", "rollback.note", "snapshots.note"
 _SPLIT_PREFIXES = (_OVERLAY_PREFIX, _CHANGES_PREFIX, _MERGE_NOTE)
-_POOL_ROOT = re.compile(r"blixard-(shared|local)-[0-9a-f]{16}(-.+)?")
+_POOL_ROOT = re.compile(r"blixard-(?:shared|local)-([0-9a-f]{16})(?:-(.+))?")
 _FILE = re.compile(r"/(?!dev/(?!shm/))")
 """The start of an absolute path that does not name a device."""
 TRASH_PREFIX = "trash-"
@@ -120,6 +120,12 @@ def pool_root(path: str, pool_id: str, node: str, *, shared: bool) -> Path:
 def root_of(pool: PoolRecord, node: str) -> Path:
     """Return the `pool_root` of a directory pool."""
     return pool_root(pool.spec.path, pool.id, node, shared=pool.spec.shared)
+
+
+def parse_pool_root(path: Path) -> tuple[str, str]:
+    """Return the pool's ID and the node in the name of a `pool_root`. Each is '' if absent."""
+    match = _POOL_ROOT.fullmatch(path.name)
+    return (match[1], match[2] or "") if match else ("", "")
 
 
 def enclosing_pool(path: Path) -> Path | None:

@@ -43,6 +43,18 @@ def store_copy(source: Path, pool: Layout, sha256: str, node: str, stop: Event) 
         partial.unlink(missing_ok=True)
 
 
+def link_copies(source: Layout, pool: Layout, images: Collection[str]) -> None:
+    """Give a pool the copies that another pool's directory on the same file system has."""
+    make_directory(pool.images)
+    for sha256 in images:
+        if (copy := source.image(sha256)).exists() and not pool.image(sha256).exists():
+            try:
+                os.link(copy, pool.image(sha256))
+            except OSError:  # The file system has no hard links.
+                copy.rename(pool.image(sha256))
+    sync_directory(pool.images)
+
+
 def remove_partial_copy(pool: Layout, node: str) -> None:
     """Remove what a crash during `store_copy` has left."""
     if (partial := _partial_path(pool, node)).exists():

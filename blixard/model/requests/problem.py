@@ -84,7 +84,7 @@ class NodeObservations(Value, frozen=True):
     :param damaged_backups: the number of damaged backups in each store that has any.
     :param misplaced_domains: the UUIDs of other nodes' VMs that have a domain on this node.
     :param misplaced_guests: those of the `misplaced_domains` that are running.
-    :param orphaned_disks: ``POOL/UUID`` of each disk without a record in a shared pool.
+    :param orphaned_disks: ``POOL/UUID`` of each disk without a record in a pool.
     :param backup_key_errors: why the node's key does not open a backup store, by store.
     :param is_incomplete: the daemon has just started, and some checks have no result yet.
     :param internal_errors: the tasks and methods that have recently had an unexpected error.

@@ -38,6 +38,7 @@ class DeletionGate:
     def __init__(self, ports: GatePorts) -> None:
         self.ports = ports
         self.trash = Trash(ports)
+        self.unrecorded_data_lock = asyncio.Lock()  # serializes adoptions and deletions of orphans
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._refused_requests: dict[str, tuple[GuestData, Cause, bool]] = {}
 

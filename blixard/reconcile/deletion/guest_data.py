@@ -79,7 +79,7 @@ def volume_copies(paths: DiskPaths, uuid: str, copies: Iterable[Path]) -> GuestD
 def replica(paths: DiskPaths, uuid: str, directories: Iterable[Path]) -> GuestData:
     """Return a VM's replica."""
     ref = DataRef(DataKind.REPLICA, uuid)
-    parts = (Part(str(path), _pool_of(paths, path), ref) for path in directories)
+    parts = (Part(str(path), pool_of(paths, path), ref) for path in directories)
     return GuestData(TrashKind.REPLICA, uuid, tuple(parts))
 
 
@@ -87,13 +87,13 @@ def old_disk(paths: DiskPaths, record: OldDiskRecord, layouts: Iterable[Layout])
     """Return an old disk's directories."""
     ref = DataRef(DataKind.OLD_DISK, record.id)
     directories = {path for layout in layouts for path in layout.old_disk_directories(record.id)}
-    parts = (Part(str(path), _pool_of(paths, path), ref) for path in sorted(directories))
+    parts = (Part(str(path), pool_of(paths, path), ref) for path in sorted(directories))
     return GuestData(TrashKind.OLD_DISK, record.id, tuple(parts), record.name)
 
 
 def staged_restore(paths: DiskPaths, key: str, staged: Iterable[Path]) -> GuestData:
     """Return the `Staging.paths` of a restore, except those in a deleted pool."""
-    parts = (Part(str(path), _pool_of(paths, path)) for path in staged)
+    parts = (Part(str(path), pool_of(paths, path)) for path in staged)
     return GuestData(
         TrashKind.STAGED_RESTORE, key, tuple(p for p in parts if p.pool or is_file(p.path))
     )
@@ -156,11 +156,12 @@ def _disk_parts(paths: DiskPaths, disk: Path, kind: DataKind, uuid: str) -> tupl
 
 
 def _part(paths: DiskPaths, path: Path, kind: DataKind, uuid: str) -> Part:
-    pool = _pool_of(paths, path)
+    pool = pool_of(paths, path)
     return Part(str(path), pool, DataRef(kind, uuid, pool))
 
 
-def _pool_of(paths: DiskPaths, path: Path) -> str:
+def pool_of(paths: DiskPaths, path: Path) -> str:
+    """Return the pool that holds a path; '' for the data directory."""
     for name, pool in paths.state.pools.items():
         if pool.id == network_pool_id(str(path)):
             return name

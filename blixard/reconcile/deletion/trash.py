@@ -89,7 +89,7 @@ class Trash:
     async def add(self, entry: Entry) -> Entry:
         """Move the data of a new entry to the trash. A VM's guest must be off."""
         if entry.data.kind is TrashKind.VM:
-            await self._remove_domain(entry.data.key)
+            await self.remove_domain(entry.data.key)
         earlier = self.entries.get(entry.id)
         trashed = await self._store(entry, TrashState.TRASHED)
         try:
@@ -176,7 +176,7 @@ class Trash:
             else:
                 await self._ports.storage().backend.storage(source).rename(source, target)
 
-    async def _remove_domain(self, uuid: str) -> None:
+    async def remove_domain(self, uuid: str) -> None:
         """Save the TPM state and the snapshots' metadata in the VM's directory."""
         backend, files = self._ports.storage().backend, self._ports.data.vm(uuid)
         if await in_thread(files.directory.exists) and (tpm := await backend.read_tpm_state(uuid)):

@@ -1,4 +1,4 @@
-"""Looks for orphaned disks in shared pools, and for this host's domains of other nodes' VMs.
+"""Looks for orphaned disks in pools, and for this host's domains of other nodes' VMs.
 
 The loop only reports. Such a disk or guest may have the newest data, so an operator decides.
 """
@@ -9,9 +9,12 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 import structlog
 
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.pacing import compute
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
@@ -19,9 +22,10 @@ from blixard.hypervisor.contract.storage import ListedDisk
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.unused.files import list_claimed_uuids
 from blixard.reconcile.vm.plan import is_off
 from blixard.state.pools.disks import problem_on
-from blixard.state.pools.orphans import expected_in, is_misplaced, is_restoring
+from blixard.state.pools.orphans import expected_on, is_misplaced, is_restoring, is_unscanned
 
 _log = structlog.get_logger(__name__)
 
@@ -62,7 +66,7 @@ class StrayLoop:
             self._wakeup.set()
 
     async def find_orphans(self, pool: PoolRecord) -> list[ListedDisk]:
-        """Return the orphaned disks of a shared pool. Volumes are omitted during a restore.
+        """Return the orphaned disks of a pool. Volumes are omitted during a restore.
 
         :raises BlixardError: UNAVAILABLE if this node cannot use the pool.
         """
@@ -71,10 +75,16 @@ class StrayLoop:
             raise BlixardError(Code.UNAVAILABLE, reason)
         # Consult the state before and after the listing, for disks that come or go meanwhile.
         before = ports.state()
+        if not pool.spec.shared and is_unscanned(before, ports.node, name):
+            raise BlixardError(Code.UNAVAILABLE, "the node is comparing its data with the records")
         disks = await ports.pools.list_disks(pool)
+        if disks and not pool.spec.shared:
+            staged = await in_thread(partial(list_claimed_uuids, ports.pools.paths.data))
+            disks = [disk for disk in disks if disk.uuid not in staged]
         await ports.read_index()
         for state in (before, ports.state()):
-            expected, hides_volumes = expected_in(state, name), is_restoring(state)
+            expected = await compute(expected_on, state, ports.node, name)
+            hides_volumes = is_restoring(state)
             disks = [
                 disk
                 for disk in disks
@@ -88,10 +98,12 @@ class StrayLoop:
         while True:
             for pool in self._ports.state().pools.values():
                 is_due = due_at.get(pool.id, 0.0) <= time.monotonic()
-                if is_due and pool.spec.shared and not problem_on(pool, self._ports.node):
+                if is_due and not problem_on(pool, self._ports.node):
                     with suppress(BlixardError):  # The pool loop reports an unavailable pool.
-                        await self.find_orphans(pool)
-                        due_at[pool.id] = time.monotonic() + POOL_SECONDS
+                        # A cleanup can remove the files of a local pool without any request.
+                        is_watched = await self.find_orphans(pool) and not pool.spec.shared
+                        wait = DOMAIN_SECONDS if is_watched else POOL_SECONDS
+                        due_at[pool.id] = time.monotonic() + wait
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _watch_domains(self) -> None:

@@ -29,11 +29,11 @@ from blixard.reconcile.deletion.rules import Cause, must_wait
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import problem_on, space_blocker
+from blixard.state.pools.orphans import is_unscanned
 
 _log = structlog.get_logger(__name__)
 
@@ -117,7 +117,7 @@ class ImageCopier:
     async def _remove_unused(self, pool: PoolRecord, layout: Layout, surplus: set[str]) -> None:
         ports, state = self._ports, self._ports.state()
         is_checked = surplus <= self._kept and time.monotonic() < self._recheck_at
-        is_outdated = needs_scan(state, ports.node) or needs_scan(state, ports.node, self._name)
+        is_outdated = is_unscanned(state, ports.node, self._name)
         if is_checked or is_outdated or must_wait(state, ports.node, Cause.UNRECORDED):
             return
 

@@ -1,4 +1,4 @@
-"""Lists the orphaned disks of a shared pool, and adopts them in place."""
+"""Lists the orphaned disks of a pool, and adopts those of a shared pool with given settings."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def check_adopt_disk(request: r.AdoptDiskRequest) -> None:
 async def list_orphaned_disks(
     ctx: CallContext, request: r.ListOrphanedDisksRequest
 ) -> r.ListOrphanedDisksReply:
-    """List the disks in a shared pool that no record expects there."""
-    node_ctx, pool = ctx.node_ctx, _shared_pool(ctx, request.name)
+    """List the disks in a pool that no record expects there."""
+    node_ctx, pool = ctx.node_ctx, _pool(ctx, request.name)
     listed = await node_ctx.guest_ports().strays.find_orphans(pool)
     recorded, slots = recorded_disks(node_ctx.state), asyncio.Semaphore(POOL_CONCURRENCY)
 
@@ -99,14 +99,19 @@ async def adopt_disk(ctx: CallContext, request: r.AdoptDiskRequest) -> r.AdoptDi
     return _reply(node_ctx.state, request, changed=True)
 
 
-def _shared_pool(ctx: CallContext, name: str) -> PoolRecord:
+def _pool(ctx: CallContext, name: str) -> PoolRecord:
     if ctx.call.principal.tenants:
         message = "an orphaned disk may hold any tenant's data: use a token for all tenants"
         raise BlixardError(Code.PERMISSION_DENIED, message)
     if (pool := ctx.node_ctx.state.pools.get(name)) is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no pool {name}")
-    if not pool.spec.shared:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"pool {name} is not shared")
+    return pool
+
+
+def _shared_pool(ctx: CallContext, name: str) -> PoolRecord:
+    if not (pool := _pool(ctx, name)).spec.shared:
+        message = f"pool {name} is not shared: use 'blixard unused adopt'"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
     return pool
 
 

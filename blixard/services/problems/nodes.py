@@ -168,8 +168,7 @@ def low_disks(facts: Facts) -> Iterator[Problem]:
                 summary=f"the disk of node {name} is nearly full",
                 detail="; ".join(details),
                 remedy="enlarge the file system, or look for data that you no longer need in "
-                f"'blixard trash list --node {name}', 'blixard vm deleted --node {name}' and "
-                f"'blixard vm old-disk list --node {name}'. Otherwise migrate some of the VMs in "
+                f"'blixard unused list --node {name}'. Otherwise migrate some of the VMs in "
                 f"'blixard vm list --node {name}'. See docs/operations/full-disk.md",
             )
 

@@ -120,7 +120,10 @@ def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Pro
             severity=Severity.WARNING,
             summary=f"pool {pool.spec.name} is nearly full",
             detail=join_reasons(low),
-            remedy=facts.privileged(f"enlarge {storage}, or move disks to another pool"),
+            remedy=facts.privileged(
+                f"enlarge {storage}, move disks to another pool, or look for data that you no "
+                f"longer need in 'blixard unused list --pool {pool.spec.name}'"
+            ),
             tenant=pool.spec.tenant,
         )
 

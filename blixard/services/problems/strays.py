@@ -10,7 +10,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
 from blixard.state.indexes.node_load import is_on
-from blixard.state.pools.disks import disks_of
+from blixard.state.pools.disks import disks_of, is_shared
 from blixard.state.pools.orphans import expected_in, is_misplaced
 from blixard.state.vm.lost_disks import lost_disks
 
@@ -43,7 +43,7 @@ def misplaced_guests(facts: Facts) -> Iterator[Problem]:
 
 
 def orphaned_disks(facts: Facts) -> Iterator[Problem]:
-    """Report the shared pools that hold disks without a record."""
+    """Report the pools that hold disks without a record."""
     uuids_by_pool = defaultdict(set)
     for entry in {entry for seen in facts.observations.values() for entry in seen.orphaned_disks}:
         pool, _, uuid = entry.partition("/")
@@ -56,8 +56,7 @@ def orphaned_disks(facts: Facts) -> Iterator[Problem]:
                 severity=Severity.WARNING,
                 summary=f"pool {pool} has disks that belong to no VM or volume",
                 detail=join_names(orphans),
-                remedy=f"adopt the disks that 'blixard pool orphans {pool}' lists, and then "
-                "delete those that you do not need",
+                remedy=f"adopt or delete the disks that 'blixard unused list --pool {pool}' shows",
             )
 
 
@@ -65,7 +64,7 @@ def survivor_advice(facts: Facts, vm: VmRecord) -> str:
     """Return how to get a lost disk back that a node has seen elsewhere; otherwise ''."""
     lost = [disk for disk in disks_of(facts.state, vm) if disk.ref.volume in lost_disks(vm)]
     for node, observed in sorted(facts.observations.items()):
-        for pool in facts.state.pools:
+        for pool in (name for name in facts.state.pools if is_shared(facts.state, name)):
             for disk in lost:
                 if f"{pool}/{disk.ref.uuid}" in observed.orphaned_disks:
                     command = f"blixard pool adopt {pool} {disk.ref.uuid} --name {disk.name}"

@@ -108,6 +108,32 @@ export const CLUSTER_MAPPINGS = {
     commands: [bulkCommand("vm old-disk delete", id, nonEmpty({ "data-lost": data_lost, yes: true }))],
   }),
 
+  "UnusedDataService/AdoptUnusedData": ({ id, node, new_name, without_nics, old_cluster_is_off }) => ({
+    task: task("Adopt the entry", id, "unused_data", {
+      node,
+      id,
+      state: "adopted",
+      ...nonEmpty({ new_name, without_nics, old_cluster_is_off }),
+    }),
+    commands: [
+      command(
+        "unused adopt",
+        [id],
+        nonEmpty({ node, name: new_name, "without-nics": without_nics, "old-cluster-is-off": old_cluster_is_off }),
+      ),
+    ],
+  }),
+
+  "UnusedDataService/DeleteUnusedData": ({ id, node, old_cluster_is_off }) => ({
+    task: task("Delete the entry", id, "unused_data", {
+      node,
+      id,
+      state: "absent",
+      ...nonEmpty({ old_cluster_is_off }),
+    }),
+    commands: [command("unused delete", [id], nonEmpty({ node, "old-cluster-is-off": old_cluster_is_off, yes: true }))],
+  }),
+
   "TrashService/AddToTrash": ({ id, node }) => ({
     task: task("Move to the trash", id, "trash", { node, id, state: "trashed" }),
     commands: [command("trash add", [id], { node })],

@@ -49,6 +49,9 @@ HARMLESS = {
     "OFFSITE_COPY": "store node every cluster_state paused",
     "ORPHANED_DISK": "node vcpus memory firmware secure_boot tpm",
     "TRASH_INFO": "node",
+    "UNUSED_DATA": "new_name",
+    "UNUSED_DATA_INFO": "node pool",
+    "POOL_IMPORT": "node",
     "ORPHANED_DISK_INFO": "node",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
@@ -88,7 +91,7 @@ SAFE_DEFAULTS = (
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
     "accept findings scope plan_removal on_image_change "
-    "end_wait release with_backups with_offsite inspect_host"
+    "end_wait release with_backups with_offsite inspect_host old_cluster_is_off"
 )
 """The names of the options whose default neither grants access nor destroys data."""
 

@@ -111,6 +111,13 @@ class Operator:
         orphan = shutil.copy(volume, volume.with_stem(str(uuid4())))
         await self.cluster.run(f"vm discard volume-{orphan.stem}")
 
+    async def use_unused_data(self, name: str) -> None:
+        """Adopt one orphaned volume, and delete another."""
+        volume = self.cluster.files(name)[1]
+        for command in (f"adopt --name {name}-found", "delete"):
+            orphan = shutil.copy(volume, volume.with_stem(str(uuid4())))
+            await self.cluster.run(f"unused {command} {orphan.stem} --node node1")
+
     async def use_trash(self, name: str) -> None:
         """Purge one volume from the trash, and leave another volume there."""
         cluster = self.cluster

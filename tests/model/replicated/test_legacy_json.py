@@ -55,6 +55,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.SetDeviceClassRequest: {"expect_revision"},
     r.SetPoolRequest: {"expect_revision", "ceph_key"},
     r.AdoptDiskRequest: set[str](),
+    r.ListUnusedDataRequest: {"pool"},
     r.GetNodeObservationsRequest: {"probed_node"},
     r.ExportPlaybookRequest: set[str](),
     r.ListUsageRequest: set[str](),

@@ -77,7 +77,7 @@ MECHANISMS = {
 
 EXEMPT = {
     "is the trash": """
-        reconcile/deletion/trash:add,purge,_move,_rename,_remove_path,_remove_domain
+        reconcile/deletion/trash:add,purge,_move,_rename,_remove_path,remove_domain
     """,
     "asks the gate in another function, or while holding the lock": """
         reconcile/images/replicas:_try_claim services/images/orphan_sweep:_remove
@@ -129,13 +129,13 @@ EXEMPT = {
         hypervisor/disks/old_disks:_rename hypervisor/disks/staging:take_over
         hypervisor/host/live_disks:publish_draft,withdraw_unmerged
         hypervisor/storage/directory:_rename hypervisor/storage/rbd:rename
-        services/staging/staged_images:finish_images
+        services/staging/staged_images:finish_images services/unused/adoption:_move
     """,
     "removes a base image without clones, which is a cache of the image store": """
         hypervisor/storage/rbd_bases:_remove
     """,
     "adds or removes a pool's copy of an image, which no disk has as its backing file": """
-        hypervisor/host/pool_images:remove_copies,_copy_data
+        hypervisor/host/pool_images:remove_copies,_copy_data,link_copies
     """,
     "stores the current firmware state": """
         hypervisor/host/nvram_tpm:write_or_remove hypervisor/storage/directory:save_state

@@ -40,3 +40,16 @@ async def test_a_move_needs_more_than_the_permission_to_resize(
         except BlixardError as error:
             assert error.code is Code.PERMISSION_DENIED
     assert succeeded == allowed
+
+
+async def test_unused_data_needs_an_administrator_for_all_tenants(node: InProcessNode) -> None:
+    requests = {
+        "List": r.ListUnusedDataRequest(),
+        "Adopt": r.AdoptUnusedDataRequest(id="1a"),
+        "Delete": r.DeleteUnusedDataRequest(id="1a"),
+    }
+    for verb, request in requests.items():
+        for caller in ({"role": Role.OPERATOR}, {"role": Role.ADMIN, "tenants": ("acme",)}):
+            with pytest.raises(BlixardError) as caught:
+                await node.call(f"UnusedDataService/{verb}UnusedData", request, **caller)
+            assert caught.value.code is Code.PERMISSION_DENIED

@@ -74,7 +74,8 @@ _OMITTED = {
     "GetRecentUsage ListLocalUsage GetNodeObservations CheckPoolPath CheckCephPool ReadState",
     "reads the host's files or listeners": "ReadVmConsole GetVmImageUpload ExportVmImage ExportVm "
     "ImportVm ListForeignDomains AdoptVm ListOrphanedDisks AdoptDisk GetMemberCertificate "
-    "GetTransportStatus ListTrash AddToTrash RestoreFromTrash PurgeTrash",
+    "GetTransportStatus ListTrash AddToTrash RestoreFromTrash PurgeTrash ListUnusedData "
+    "AdoptUnusedData DeleteUnusedData",
     "reads a backup store": "ListVmBackups RestoreVm RestoreVmDisk DrillVmBackup BrowseVmBackup "
     "PruneBackupSchedule SetOffsiteCopy",
     "concerns one record that the site lacks": "UndeleteVm PurgeDeletedVm CancelLiveCopy GetVolume "

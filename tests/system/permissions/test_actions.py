@@ -172,6 +172,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetVmRetention", "VmService/UndeleteVm", "VmService/PurgeDeletedVm"),
     "VmService/RebuildVm",
     *("VmService/RecreateVmDisk", "VmService/CancelLiveCopy", "PoolService/AdoptDisk"),
+    *("UnusedDataService/AdoptUnusedData", "UnusedDataService/DeleteUnusedData"),
     *("TrashService/AddToTrash", "TrashService/RestoreFromTrash", "TrashService/PurgeTrash"),
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),

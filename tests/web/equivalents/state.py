@@ -12,6 +12,7 @@ import msgspec
 
 from blixard.client import Client
 from blixard.model.vm import Vm
+from tests.support.storage.orphans import ORPHAN_UUID
 
 State = dict[str, Any]
 """The resources by keys such as ``vm/web1``."""
@@ -77,6 +78,9 @@ def read_state(client: Client, calls: Path) -> State:
         for disk in client.old_disks()
     }
     state |= {f"trash/{entry.name}": {"state": entry.state.value} for entry in client.trash()}
+    for unused in client.unused_data(pool="default").entries:
+        if unused.uuid.startswith(ORPHAN_UUID[:-1]):  # Other UUIDs differ between the clusters.
+            state[f"orphan/{unused.uuid}"] = {"kind": unused.kind.value}
     for store in client.vm_backup_stores().stores:
         state[f"store/{store.name}"] = {"initialized": bool(store.id)}
     for backup in client.vm_backups(store="nas"):

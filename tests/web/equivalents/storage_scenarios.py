@@ -11,12 +11,13 @@ from typing import Any
 
 from playwright.sync_api import Page
 
+from blixard.hypervisor.fake.volumes import create_volume
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from tests.support.clusters.stray_data import refused_volume, trashed_volume
-from tests.support.storage.orphans import add_orphaned_volume
+from tests.support.storage.orphans import ORPHAN_UUID, add_orphaned_volume
 from tests.support.vm.foreign_vms import TPM_STATE
 from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
@@ -305,6 +306,29 @@ def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
     client.delete_volume("found")
     wait_until(lambda: not client.pool("strays").disks, "the pool is empty")
     client.delete_pool("strays")  # A later scenario creates a pool at the same path.
+
+
+@scenario("unused.adopt unused.delete")
+def unused_data(cluster: WebCluster, _directory: Path) -> Rounds:
+    client, layout = cluster.client, Layout(cluster.data_dir("n1"))
+
+    def case(kind: str, uuid: str, button: str, fields: Any, expected: Any) -> Case:
+        def press(page: Page) -> None:
+            row(page, "Unused data", ids[uuid]).get_by_role("button", name=button).click()
+
+        steps = (("Actions", "Unused data"), press)
+        return Case(kind, "/hosts/n1", steps, fields, expected, has_ids=True)
+
+    wanted, useless = (f"{ORPHAN_UUID[:-1]}{digit}" for digit in "12")
+    for uuid in (wanted, useless):
+        create_volume(layout.volume(uuid), 8 << 20)
+    ids = {entry.uuid: entry.id for entry in client.unused_data(node="n1").entries}
+    adopted = {"volume/rescued": {"size_mib": 8}, f"orphan/{wanted}": None}
+    yield [
+        case("unused.adopt", wanted, "Adopt", {"new_name": "rescued"}, adopted),
+        case("unused.delete", useless, "Delete", {}, {f"orphan/{useless}": None}),
+    ]
+    client.delete_volume("rescued")
 
 
 @scenario("trash.change")

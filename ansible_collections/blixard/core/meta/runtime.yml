@@ -39,6 +39,9 @@ action_groups:
     - blixard_orphaned_disk_info
     - blixard_trash
     - blixard_trash_info
+    - blixard_unused_data
+    - blixard_unused_data_info
+    - blixard_pool_import
     - blixard_operation_wait
     - blixard_policy
     - blixard_policy_info
@@ -146,6 +149,12 @@ plugin_routing:
       redirect: blixard.core.blixard_trash
     trash_info:
       redirect: blixard.core.blixard_trash_info
+    unused_data:
+      redirect: blixard.core.blixard_unused_data
+    unused_data_info:
+      redirect: blixard.core.blixard_unused_data_info
+    pool_import:
+      redirect: blixard.core.blixard_pool_import
     operation_wait:
       redirect: blixard.core.blixard_operation_wait
     policy:
@@ -281,6 +290,12 @@ plugin_routing:
       redirect: blixard.core.blixard_trash
     trash_info:
       redirect: blixard.core.blixard_trash_info
+    unused_data:
+      redirect: blixard.core.blixard_unused_data
+    unused_data_info:
+      redirect: blixard.core.blixard_unused_data_info
+    pool_import:
+      redirect: blixard.core.blixard_pool_import
     operation_wait:
       redirect: blixard.core.blixard_operation_wait
     policy:

@@ -4,6 +4,7 @@ import { ChangeDialog, Checkbox, NumberField, openDialog, SelectField, TextField
 import { html } from "../../lib/html.js";
 import { FailoverDialog } from "../ha/failover.js";
 import { ACQUIRE, AcquireLockDialog } from "./lock.js";
+import { LIST_UNUSED, UnusedDataDialog } from "./unused-data.js";
 
 /** @typedef {{node: Schema<"Node">, onClose: () => void}} HostDialogProps */
 
@@ -41,6 +42,12 @@ export function hostActions(node) {
     },
     { label: "Return VMs", icon: "migrate", needs: "NodeService/ReturnVms", onSelect: open(ReturnDialog) },
     { label: "Acquire maintenance lock", icon: "lock", needs: ACQUIRE, onSelect: open(AcquireLockDialog) },
+    !node.silent_since_ms && {
+      label: "Unused data",
+      icon: "restore",
+      needs: LIST_UNUSED,
+      onSelect: () => openDialog(UnusedDataDialog, { node: node.name }),
+    },
     node.silent_since_ms > 0 &&
       node.vms > 0 && {
         label: "Fail over VMs",

@@ -91,6 +91,8 @@ const TABLE = [
       { volume: existing(snapshot.value.volumes.get(name)) })],
   ["pool (?:orphans|adopt) @(?: @ --name @)?", "Adopt", "PoolService/AdoptDisk",
     async (pool, uuid, name) => openDialog((await import("../pools/orphans.js")).AdoptDialog, { pool, initial: { uuid, name } })],
+  ["unused list --node @", "Unused data", "UnusedDataService/ListUnusedData",
+    async (node) => openDialog((await import("../hosts/unused-data.js")).UnusedDataDialog, { node })],
   ["trash add @ --node @", "Move to trash", "TrashService/AddToTrash",
     async (id, node) => openDialog((await import("../hosts/trash.js")).TrashDialog,
       { action: "add", entry: existing((await call("TrashService/ListTrash", { node })).entries.find((entry) => entry.id === id)) })],

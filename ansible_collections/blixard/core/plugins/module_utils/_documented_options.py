@@ -434,6 +434,12 @@ MODULES = {
         'plain_directory': {'type': 'bool'},
         'quotas': {'type': 'dict'},
     },
+    'blixard_pool_import': {
+        'name': {'type': 'str', 'required': True},
+        'node': {'type': 'str'},
+        'without_nics': {'type': 'bool', 'default': False},
+        'old_cluster_is_off': {'type': 'bool', 'default': False},
+    },
     'blixard_pool_info': {'name': {'type': 'str'}},
     'blixard_quota': {
         'tenant': {'type': 'str', 'required': True},
@@ -539,6 +545,15 @@ MODULES = {
         'state': {'type': 'str', 'required': True, 'choices': ['trashed', 'restored', 'absent']},
     },
     'blixard_trash_info': {'node': {'type': 'str'}},
+    'blixard_unused_data': {
+        'node': {'type': 'str', 'required': True},
+        'id': {'type': 'str', 'required': True},
+        'state': {'type': 'str', 'required': True, 'choices': ['adopted', 'absent']},
+        'new_name': {'type': 'str'},
+        'without_nics': {'type': 'bool', 'default': False},
+        'old_cluster_is_off': {'type': 'bool', 'default': False},
+    },
+    'blixard_unused_data_info': {'node': {'type': 'str'}, 'pool': {'type': 'str'}},
     'blixard_vm': {
         'name': {'type': 'str', 'required': True},
         'state': {

@@ -11,6 +11,7 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._deletion import delete
 from ansible_collections.blixard.core.plugins.module_utils._tenants import ALL_TENANTS, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
+from ansible_collections.blixard.core.plugins.module_utils._unused_data import existing_disk_warnings
 
 CEPH_FIELDS = ("ceph_monitors", "ceph_pool", "ceph_user", "ceph_data_pool", "ceph_namespace", "ceph_secure")
 FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory", "driver", *CEPH_FIELDS)
@@ -40,6 +41,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
     nodes = [] if check_mode or reply["pool"] is None else reply["pool"]["nodes"]
     warnings += [f"{subject} is not available on {node['node']}: {node['problem']}" for node in nodes if node["problem"]]
+    if nodes and not reply["before"]:
+        warnings += existing_disk_warnings(client, reply["pool"])
     # Older daemons do not report the mount.
     for node in nodes:
         if node.get("fencing") == "unsafe":

@@ -128,6 +128,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("a new pool is offered on all nodes", "nodes"),
         **_warn("a new pool has no quotas", "quotas"),
     },
+    "POOL_IMPORT": _warn("the VMs are connected to their former networks", "without_nics"),
     "POOL_INFO": _filters("name"),
     "QUOTA": _warn(
         "this limit is not set",
@@ -154,6 +155,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_refuse("a new token never expires", "ttl"),
     },
     "TOKEN_INFO": _filters("name"),
+    "UNUSED_DATA": _warn("the VM is connected to its former networks", "without_nics"),
     "VM": _VM,
     "VM_ADOPT": {**_TENANT, **_SOURCE_NETWORKS},
     "VM_COPY": {**_OVERWRITES, **_warn("a new file gets the default permissions", "mode")},

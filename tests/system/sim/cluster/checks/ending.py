@@ -16,6 +16,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.model.trash import TrashState
+from blixard.model.unused_data import UnusedKind
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
@@ -181,6 +182,10 @@ def _files(world: World, client: Client) -> Iterator[str]:
     for entry in (entry for node in world.hypervisors for entry in client.trash(node=node)):
         if entry.state is not TrashState.REFUSED or world.state.history_gaps:
             client.purge_trash(entry.id, node=entry.node)
+    for node in world.hypervisors:
+        for unused in client.unused_data(node=node, pool="default").entries:
+            if unused.kind is UnusedKind.ORPHAN and unused.uuid in world.data.losses.orphaned:
+                client.delete_unused_data(unused.id, node=node)
     layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))
     for layout in map(Layout, layouts):
         for directory in (layout.vms, layout.volumes, layout.replicas):

@@ -1,0 +1,1 @@
+"""Finds the disks that no record accounts for. Start with `finder`."""

@@ -1,0 +1,47 @@
+"""The modules for unused data, and the import of a pool."""
+
+from __future__ import annotations
+
+import shutil
+from functools import partial
+from pathlib import Path
+from uuid import uuid4
+
+from blixard.client import Client
+from tests.collection.modules.conftest import Task
+from tests.support.programs.daemon import DaemonProcess
+from tests.support.waiting import wait_until
+
+
+def test_pool_is_imported_and_orphans_are_adopted_or_deleted(
+    task: Task, daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    path, saved = tmp_path / "fast", tmp_path / "saved"
+    path.mkdir()
+    create_pool = partial(task, "pool", name="fast", path=str(path), plain_directory=True)
+    assert "warnings" not in create_pool()
+    with Client(daemon.endpoint) as client:
+        client.create_volume("data", 1, pool="fast")
+        wait_until(lambda: client.volume("data").seen_mib, "the volume exists")
+        wait_until(lambda: list(path.glob("*/descriptions/*.json")), "the volume is described")
+        shutil.copytree(path, saved)
+        client.delete_volume("data")
+        wait_until(lambda: not client.pool("fast").disks, "the pool is empty")
+        client.delete_pool("fast")
+    shutil.copytree(saved, path, dirs_exist_ok=True)
+    assert "already has 1 disk of another pool" in create_pool()["warnings"][0]
+
+    import_pool = partial(task, "pool_import", name="fast")
+    assert [volume["name"] for volume in import_pool(check=True)["volumes"]] == ["data"]
+    assert "another cluster may still use" in import_pool(fails=True)["msg"]
+    assert [import_pool(old_cluster_is_off=True)["changed"] for _ in range(2)] == [True, False]
+
+    (volume,) = path.glob("*/volumes/*.qcow2")
+    for state in ("adopted", "absent"):
+        shutil.copy(volume, volume.with_stem(str(uuid4())))
+        (entry,) = task("unused_data_info", pool="fast")["entries"]
+        change = partial(task, "unused_data", node=entry["node"], id=entry["id"], state=state)
+        preview, done, repeated = (change(check=check) for check in (True, False, False))
+        assert (preview["changed"], done["changed"], repeated["changed"]) == (True, True, False)
+        assert preview["diff"] == done["diff"]
+    assert len(list(path.glob("*/volumes/*.qcow2"))) == 2

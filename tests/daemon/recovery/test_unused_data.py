@@ -1,0 +1,232 @@
+"""One list has all data that no VM uses, and each of its commands works."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
+from blixard.model.unused_data import UnusedData
+from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion.rules import Cause
+from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
+from tests.support.storage.local_pool import (
+    add_pooled_vm,
+    assert_is_complete,
+    create_pool,
+    pool_layout,
+    read_disks,
+)
+
+
+@pytest.fixture(autouse=True)
+def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("blixard.reconcile.pools.image_copies.INTERVAL_SECONDS", 0.1)
+    monkeypatch.setattr("blixard.reconcile.host.stray_loop.RETRY_SECONDS", 0.1)
+
+
+async def listed(cluster: OperatedCluster) -> dict[str, UnusedData]:
+    reply = await cluster.client.unused_data()
+    assert not reply.warnings
+    return {entry.name: entry for entry in reply.entries}
+
+
+async def run(cluster: OperatedCluster, command: str, code: int = 0) -> str:
+    return await cluster.run(command.removeprefix("blixard "), code=code)
+
+
+async def orphan(cluster: OperatedCluster, name: str, *directories: Path) -> None:
+    """Delete a VM and its volume, and put their files back."""
+    await cluster.run(f"vm stop {name} --force")
+    for number, directory in enumerate(directories):
+        shutil.copytree(directory, cluster.root / f"saved-{number}")
+    await cluster.run(f"vm delete {name}")
+    await cluster.run(f"volume delete {name}-data")
+    await cluster["node1"].stop()
+    for number, directory in enumerate(directories):
+        shutil.copytree(cluster.root / f"saved-{number}", directory, dirs_exist_ok=True)
+    await cluster["node1"].start()
+
+
+async def new_cluster(cluster: OperatedCluster, options: str = "") -> str:
+    """Reinstall the only host, and create the pool again."""
+    await cluster["node1"].reinstall()
+    await cluster.until(lambda: cluster.state.level == c.FEATURE_LEVEL)
+    return await create_pool(cluster, options)
+
+
+@pytest.mark.parametrize("options", ["", "--shared"])
+async def test_pool_is_imported_into_a_new_cluster(cluster: OperatedCluster, options: str) -> None:
+    assert "warning" not in await create_pool(cluster, options)
+    (cluster.root / "user-data").write_text("#cloud-config\n")
+    data = await add_pooled_vm(
+        cluster, "db", f"--tenant red --image tiny:1 --user-data {cluster.root}/user-data"
+    )
+    await cluster.run("volume create spare --size 1MiB --pool fast")
+    former, old_root = cluster.vm("db"), pool_layout(cluster).vms.parent
+    assert "blixard pool import fast --dry-run" in await new_cluster(cluster, options)
+
+    plan = await cluster.run("pool import fast --dry-run")
+    assert "volume db-data, snapshot before" in plan and "the user-data is dropped" in plan
+    assert "--old-cluster-is-off" in await cluster.run("pool import fast", code=1)
+    entry = (await listed(cluster))["db"]
+    for action in ("adopt", "delete"):
+        assert "may still use" in await cluster.run(f"unused {action} {entry.id}", code=1)
+    assert not cluster.state.vms and not cluster.state.images
+
+    await run(cluster, entry.restore_command)
+    vm = cluster.vm("db")
+    assert (vm.uuid, vm.owner, vm.spec, vm.power) == (former.uuid, "red", former.spec, "stopped")
+    assert set(cluster.state.volumes) == {"db-data", "spare"}
+    await assert_is_complete(cluster, "db", data)
+    assert not await listed(cluster) and not list(old_root.glob("images/*"))
+    assert "nothing to import" in await run(cluster, entry.restore_command)
+    await cluster.run("vm delete db --force")
+    assert not list((cluster.root / "fast").rglob("root.qcow2"))
+
+
+async def test_interrupted_import_loses_nothing(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await create_pool(cluster)
+    data = await add_pooled_vm(cluster, "db")
+    await new_cluster(cluster)
+
+    async def fail(*arguments: object) -> None:
+        raise BlixardError(Code.FAILED_PRECONDITION, "interrupted")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("blixard.services.base.context.CallContext.commit", fail)
+        await cluster.run("pool import fast --old-cluster-is-off", code=1)
+    entry = (await listed(cluster))["db"]
+    assert entry.kind == "orphan"
+    await run(cluster, entry.restore_command)
+    await assert_is_complete(cluster, "db", data)
+
+
+async def test_orphans_of_a_local_pool_are_reported_and_adopted(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    data = await add_pooled_vm(cluster, "db")
+    spec = cluster.vm("db").spec
+    assert not await listed(cluster)
+    await orphan(cluster, "db", cluster.root / "fast")
+    problem = await cluster.problem("orphaned_disks", "pool/fast")
+    entries = await listed(cluster)
+    assert entries["db"].restore_command in await cluster.run_advice(problem)
+    assert entries["db"].uuid in await cluster.run("pool orphans fast")
+    assert entries.keys() == {"db", "db-data"} and entries["db"].size_bytes
+
+    await run(cluster, entries["db"].restore_command)
+    assert cluster.vm("db").spec == spec and not await listed(cluster)
+    await assert_is_complete(cluster, "db", data)
+    await cluster.until_cleared(problem)
+
+
+async def test_orphans_are_deleted_unless_their_guest_runs(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("db")
+    host = cluster["node1"]
+    await orphan(cluster, "db", *(host.data_dir / name for name in ("vms", "volumes", "fake")))
+    entries = (await cluster.client.unused_data(pool="default")).entries
+    (root,) = (entry for entry in entries if entry.origin.startswith("root disk"))
+    await host.backend.start(root.uuid)
+    for command in (root.restore_command, root.delete_command):
+        assert "shut that guest down" in await run(cluster, command, code=1)
+    await host.backend.destroy(root.uuid)
+    for entry in entries:
+        await run(cluster, entry.delete_command)
+    assert not list(host.data_dir.rglob("*.qcow2")) and not await host.backend.observe_all()
+    assert f"unused/{root.id}" in await cluster.run("audit list")
+
+
+async def test_copy_in_the_trash_becomes_a_second_vm(cluster: OperatedCluster) -> None:
+    earlier, context = await cluster.add_vm("db"), cluster["node1"].context
+    await cluster.run("vm stop db --force")
+    vm, files = cluster.vm("db"), cluster.files("db")
+    contents = [path.read_bytes() for path in files]
+    data = guest_data.vm_files(context.disk_paths, vm.uuid, volumes=[files[1].stem])
+    async with context.guest_ports().vm_locks.lock(vm.uuid):
+        await context.gate.admit(data, Cause.OBSTRUCTING)
+        for path, content in zip(files, contents, strict=True):
+            path.parent.mkdir(exist_ok=True)
+            path.write_bytes(content)
+    later = write_texts(files, "later")
+
+    await run(cluster, (await listed(cluster))["db"].restore_command)
+    (copy,) = (each for each in cluster.state.vms.values() if each.uuid != vm.uuid)
+    await cluster.run(f"vm start {copy.name}")
+    assert (read_disks(cluster, copy.name), read_disks(cluster, "db")) == (earlier, later)
+    assert copy.spec.memory_mib == 64 and copy.spec.nics[0].mac != vm.spec.nics[0].mac
+    assert not await listed(cluster)
+
+
+async def test_stale_root_disk_is_deleted_without_the_files_of_its_vm(
+    cluster: OperatedCluster,
+) -> None:
+    await create_pool(cluster)
+    data = await add_pooled_vm(cluster, "db")
+    uuid = cluster.vm("db").uuid
+    stale = cluster["node1"].context.files.root_disk(uuid)
+    shutil.copy(pool_layout(cluster).root_disk(uuid), stale)
+    entry = (await listed(cluster))["db"]
+    assert entry.paths == (str(stale),)
+    await run(cluster, entry.delete_command)
+    assert not stale.exists() and (stale.parent / "tpm.state").exists()
+    await assert_is_complete(cluster, "db", data)
+
+
+async def test_deleted_vms_and_old_disks_have_working_commands(cluster: OperatedCluster) -> None:
+    await cluster.run("cluster retention --keep 1d")
+    data = {name: await cluster.add_vm(name) for name in ("gone", "rebuilt")}
+    await cluster.run("vm delete gone --force")
+    await cluster.run("vm stop rebuilt --force")
+    (cluster.root / "newer.img").write_bytes(b"y" * 65536)
+    await cluster.client.upload_image(cluster.root / "newer.img", "tiny", "2")
+    await cluster.run("vm rebuild rebuilt --image tiny:2")
+    await cluster.until(lambda: any(disk.paths for disk in cluster.state.old_disks.values()))
+    entries = await listed(cluster)
+    assert {name: entry.kind for name, entry in entries.items()} == {
+        "gone": "deleted_vm",
+        "rebuilt": "old_disk",
+    }
+    assert "gone" not in await cluster.run("unused list --kind old_disk")
+    for name, entry in entries.items():
+        await run(cluster, entry.restore_command)
+        await cluster.until(lambda name=name: read_text(cluster.files(name)[0]) == data[name][0])
+    await cluster.run("vm delete gone --force")
+    await cluster.until(lambda: all(disk.paths for disk in cluster.state.old_disks.values()))
+    for entry in (await listed(cluster)).values():
+        await run(cluster, entry.delete_command)
+    assert not await listed(cluster)
+
+
+async def test_vm_is_not_connected_without_its_network_and_group(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    await cluster.run("network create back --subnet 10.20.0.0/24")
+    await cluster.run("security-group create web")
+    await add_pooled_vm(cluster, "db", "--nic network=back --security-group web")
+    await new_cluster(cluster)
+    line = "pool import fast --old-cluster-is-off"
+    assert "network back" in await cluster.run(line, code=1)
+    await cluster.run("network create back --subnet 10.20.0.0/24")
+    assert "security group web" in await cluster.run(line, code=1)
+    assert (await listed(cluster))["db"].kind == "other_cluster"
+    await cluster.run(f"{line} --without-nics")
+    assert not cluster.vm("db").spec.nics
+
+
+async def test_replicas_and_migrating_disks_are_in_use(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await create_pool(cluster)
+    await add_pooled_vm(cluster, "db", "--node node1")
+    await cluster.run("vm snapshot delete db before")
+    await cluster.replicate("db")
+    found = []
+    await cluster.run("vm migrate db --to node2 --no-wait")
+    while any(not each.ended or each.leftovers for each in cluster.state.operations.values()):
+        for node in cluster.hosts:
+            found += (await cluster.client.unused_data(node=node)).entries
+    assert cluster.vm("db").node == "node2" and not found
+    assert await cluster.run("unused list --quiet") == ""
