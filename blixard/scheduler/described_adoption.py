@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import EMPTY_BASE_SHA256
+from blixard.model.machine_layout import MachineLayout
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.firmware_state import FirmwareStateRecord
@@ -89,7 +90,8 @@ def plan_vm_adoption(state: ClusterState, adoption: Adoption) -> AdoptionPlan:
         old_name: _volume(state, adoption.node, found, record, "")
         for old_name, (found, record) in adoption.volumes.items()
     }
-    spec, given, layout = VmSpec(name=name), frozenset({"image", "pool", "disk_mib"}), None
+    spec, given = VmSpec(name=name), frozenset({"image", "pool", "disk_mib"})
+    layout: MachineLayout | None = None
     warnings = ["the disk has no description: check the VM's memory, firmware and networks"]
     if former is not None:
         spec, warnings = _described_spec(state, adoption, former, name, keys)

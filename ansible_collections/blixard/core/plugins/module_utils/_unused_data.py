@@ -13,9 +13,9 @@ from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
 
-_LIST, _ADOPT, _DELETE = (
-    f"UnusedDataService/{verb}UnusedData" for verb in ("List", "Adopt", "Delete")
-)
+_LIST = "UnusedDataService/ListUnusedData"
+_ADOPT = "UnusedDataService/AdoptUnusedData"
+_DELETE = "UnusedDataService/DeleteUnusedData"
 
 
 def info(client: Client, params: dict) -> dict:
@@ -37,7 +37,9 @@ def apply(client: Client, params: dict, check_mode: bool) -> dict:
     entries, warnings = _list(client, params["node"], None)
     entry = next((entry for entry in entries if entry["id"] == params["id"]), None)
     if entry is None:
-        return _with_warnings(change_result(subject, None, None, check_mode), warnings)
+        if warnings:  # The entry may be in the storage that the list omits.
+            raise ApiError("unavailable", f"{subject} is not listed, but {warnings[0]}")
+        return dict(change_result(subject, None, None, check_mode), msg=f"{params['node']} does not list {subject}")
     request = {
         "node": params["node"],
         "id": params["id"],
