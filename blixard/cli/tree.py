@@ -219,7 +219,7 @@ _POOL = _group(
 
     Choose a pool, or move a root disk, with 'blixard vm update NAME --pool POOL'.
     """,
-    *_commands("cluster.pool", "create list show update delete"),
+    *_commands("cluster.pool", "create list show update delete accept-empty"),
     *_commands("cluster.orphans", "orphans adopt"),
     *_commands("cluster.pool_import", "import"),
 )

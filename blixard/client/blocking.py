@@ -304,6 +304,7 @@ class Client:
     apply_volume = _blocking(AsyncClient.apply_volume)
     volume = _blocking(AsyncClient.volume)
     set_pool = _blocking(AsyncClient.set_pool)
+    accept_empty_pool = _blocking(AsyncClient.accept_empty_pool)
     delete_pool = _blocking(AsyncClient.delete_pool)
     pool = _blocking(AsyncClient.pool)
     pools = _blocking(AsyncClient.pools)

@@ -57,6 +57,7 @@ from blixard.reconcile.backup.offsite_loop import OffsiteLoop
 from blixard.reconcile.backup.operation_loop import OperationLoop
 from blixard.reconcile.backup.operations import BackupOperations, OperationPorts
 from blixard.reconcile.backup.ports import BackupPorts
+from blixard.reconcile.backup.rollback_check import start_rollback_checks
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.reconcile.cluster.state_check_loop import StateCheckLoop
@@ -232,6 +233,7 @@ class NodeRuntime:
                 stores=backups,
                 images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,
+                captures=lambda: self._guest_ports().captures,
                 pending_changes=lambda: self._guest_ports().pending_changes,
                 find_lost_disks=lambda uuid: self._guest_ports().find_lost_disks(uuid),
                 secrets=lambda: self.node_ctx.secrets,
@@ -417,6 +419,7 @@ class NodeRuntime:
         self.operation_loop.start()
         self._drill_loop.start()
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
+        scrubs += start_rollback_checks(node_ctx.backup_ports, node.on_failure)
         await self.vm_loops.catch_up.wait_briefly()
 
     def _start_link_loop(self) -> asyncio.Task[None]:

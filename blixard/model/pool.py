@@ -158,7 +158,8 @@ class PoolReport(Value, frozen=True):
     so. Other nodes look for this token file to verify that they see the same file system. `problem`
     says why the node cannot use the pool now. `fencing` is set from POOL_FENCING_LEVEL on, and
     keeps its last value while there is a problem. From RESET_FACTS_LEVEL on, `is_hung` says whether
-    the problem of a directory pool is a mount that blocks.
+    the problem of a directory pool is a mount that blocks. From EMPTY_POOLS_LEVEL on, `is_empty` is
+    True if the pool's path is mounted and lacks the node's token file.
 
     In an RBD pool, `token` identifies the Ceph cluster and its pool, and `warning` says why a pool
     that the node can use may stall its guests. `may_blocklist` says whether the node can fence
@@ -173,6 +174,7 @@ class PoolReport(Value, frozen=True):
     warning: str | UnsetType = UNSET
     may_blocklist: bool | UnsetType = UNSET
     is_hung: bool | UnsetType = UNSET
+    is_empty: bool | UnsetType = UNSET
 
 
 class PoolRecord(Value, frozen=True):
@@ -201,7 +203,8 @@ class PoolNode(Value, frozen=True):
 
     `fencing_reason` has the cause and the remedy if `fencing` is UNSAFE or UNVERIFIED. `advice` is
     a recommendation for the mount that does not affect its safety. `warning` says why guests may
-    stall although the node can use the pool.
+    stall although the node can use the pool. `empty` means that the path is mounted and lacks the
+    pool's files, so that AcceptEmptyPool applies.
     """
 
     node: str = ""
@@ -214,6 +217,7 @@ class PoolNode(Value, frozen=True):
     fencing_reason: str = ""
     advice: str = ""
     warning: str = ""
+    empty: bool = False
 
 
 class Pool(Value, frozen=True):

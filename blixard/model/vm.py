@@ -337,6 +337,7 @@ class VmStatus(Value, frozen=True):
     `devices` are the host devices that the VM holds.
     `unexamined` is true while the node has yet to look for the disks, after a state restore or an
     outage of their pool. A loss may then not be listed yet.
+    `rolled_back` is true while a disk has gone back in time, and a replica or a backup is newer.
     """
 
     state: VmState = VmState.CREATING
@@ -362,6 +363,7 @@ class VmStatus(Value, frozen=True):
     devices: tuple[DeviceAssignment, ...] = ()
     lost_firmware_state: tuple[str, ...] = ()
     unexamined: bool = False
+    rolled_back: bool = False
 
 
 class SnapshotState(StrEnum):

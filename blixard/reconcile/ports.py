@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from blixard.aiokit.watermark import Watch
 from blixard.hypervisor.contract.backend import Backend
@@ -12,6 +13,7 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.reconcile.captures import CaptureMarkers
 from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.fencing import Fencing, NoFencing
@@ -77,3 +79,8 @@ class ReconcilePorts:
     pending_changes: PendingChanges = field(default_factory=PendingChanges)
     fencing: Fencing = field(default_factory=NoFencing)
     live_copies: LiveCopies | None = None
+
+    @cached_property
+    def captures(self) -> CaptureMarkers:
+        """The capture markers of this node's disks."""
+        return CaptureMarkers(self.node, self.state, self.propose, self.descriptions)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -89,12 +89,15 @@ async def send(
     now_ms: Callable[[], int],
     on_replica_state: Callable[[ReplicaCheckpoint | None, int], None],
     on_progress: Callable[[int], None],
+    before_checkpoint: Callable[[int, ReplicaCheckpoint | None], Awaitable[None]],
 ) -> Sent:
     """Take a checkpoint and bring the replica up to date with it.
 
     :param on_replica_state: called before and after sending, with the replica's newest complete
         checkpoint (None if it has no usable one) and the replica's size in bytes.
     :param on_progress: called for each piece, with the number of bytes that remain to be read.
+    :param before_checkpoint: awaited with the time of the new checkpoint, and with the complete
+        checkpoint that the transfer would replace. An error ends the transfer.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
@@ -108,6 +111,7 @@ async def send(
     try:
         while True:
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
+            await before_checkpoint(began_ms, replica_state.whole)
             async with backend.checkpoint(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as export:

@@ -446,6 +446,7 @@ METHODS: tuple[Method, ...] = (
          where=Routing.NODE),
     _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
+    _row(_POOL, r.AcceptEmptyPoolRequest, r.AcceptEmptyPoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),
     _row(_POOL, r.ListPoolsRequest, r.ListPoolsReply),
     _row(_POOL, r.ListOrphanedDisksRequest, r.ListOrphanedDisksReply, "pool.write",

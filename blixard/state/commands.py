@@ -25,6 +25,7 @@ from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import notifications as n
 from blixard.model.replicated import pools as pool_commands
+from blixard.model.replicated import rollbacks as rollback_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.catch_up import CATCH_UP_LEVEL, CatchUp, FinishScan
@@ -110,6 +111,7 @@ from blixard.state.nodes import (
 )
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
+from blixard.state.pools import empty as empty_pools
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
 from blixard.state.replication import old_disks, split_brains
@@ -126,6 +128,7 @@ from blixard.state.vm import (
     machine_layout,
     permits,
     retention,
+    rollbacks,
     snapshots,
     verification,
     volume_moves,
@@ -605,6 +608,25 @@ COMMANDS: Mapping[type, CommandSpec] = {
         permits.check_proposer,
         c.INTEGRITY_LEVEL,
     ),
+    rollback_commands.RecordCaptures: CommandSpec(
+        rollbacks.record_captures,
+        "",
+        check_proposer=permits.check_proposer,
+        level=rollback_commands.ROLLBACKS_LEVEL,
+    ),
+    rollback_commands.ReportRollback: CommandSpec(
+        rollbacks.report,
+        audit_descriptions.vm_resource,
+        rollbacks.report_audit_fields,
+        permits.check_proposer,
+        rollback_commands.ROLLBACKS_LEVEL,
+    ),
+    rollback_commands.KeepRolledBackDisks: CommandSpec(
+        rollbacks.keep,
+        audit_descriptions.vm_resource,
+        rollbacks.keep_audit_fields,
+        level=rollback_commands.ROLLBACKS_LEVEL,
+    ),
     ReportFirmwareState: CommandSpec(
         firmware_state.report,
         audit_descriptions.vm_resource,
@@ -723,6 +745,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
         pools.drop, "pool/{0.name}", audit_descriptions.deletion_fields, level=c.POOLS_LEVEL
     ),
     pool_commands.ReportPool: CommandSpec(pools.report, "", level=c.POOLS_LEVEL),
+    pool_commands.AcceptEmptyPool: CommandSpec(
+        empty_pools.accept,
+        "pool/{0.name}",
+        empty_pools.audit_fields,
+        level=pool_commands.EMPTY_POOLS_LEVEL,
+    ),
     InvalidateCephClients: CommandSpec(ceph_clients.invalidate, "", level=c.RBD_LEVEL),
     RecordCephClients: CommandSpec(ceph_clients.record, "", level=c.RBD_LEVEL),
     pool_commands.BeginDiskMove: CommandSpec(

@@ -293,6 +293,7 @@ def record_after_failover(
         ),
         # A replica has the firmware state that belongs to its disks: none, before the first boot.
         firmware_state=without_losses(vm) if is_shared else UNSET,
+        rollback=vm.rollback if is_shared else UNSET,
         reboot_revision=UNSET,
         clone_target=UNSET,
         action=UNSET,

@@ -25,14 +25,14 @@ from blixard.model.network import NetworkSpec
 from blixard.model.notification import NotificationTargetSpec, TargetType
 from blixard.model.offsite import OffsiteCopySpec, PutOffsiteCopy
 from blixard.model.placement import PlacementRules
-from blixard.model.pool import PoolSpec
+from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.replicated.members import MemberRole
-from blixard.model.replicated.pools import PutPool
+from blixard.model.replicated.pools import PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.requests import policies as g
 from blixard.model.restore_pause import SetRestorePause
@@ -268,6 +268,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.AdoptUnusedDataRequest(id=ORPHAN_UUID),
         r.AdoptUnusedDataRequest(id=ORPHAN_UUID, new_name="x"),
     ),
+    "PoolService/AcceptEmptyPool": (
+        r.AcceptEmptyPoolRequest(name="emptied", node="n4"),
+        r.AcceptEmptyPoolRequest(name="never", node="n4"),
+    ),
     "PoolService/DeletePool": (r.DeletePoolRequest(name="old"), r.DeletePoolRequest(name="never")),
     "NodeService/CordonNode": (r.CordonNodeRequest(name="n4"), r.CordonNodeRequest(name="n1")),
     "NetworkService/SetNetwork": (
@@ -501,6 +505,15 @@ async def prepare_orphan(node: InProcessNode) -> None:
         add_orphaned_volume(path, path / "source.qcow2")
 
 
+async def prepare_empty_pool(node: InProcessNode) -> None:
+    """Create, once, the pool `emptied`, whose drive on n4 was replaced."""
+    if "emptied" not in node.state.pools:
+        spec = PoolSpec(name="emptied", path="/nonexistent/emptied", nodes=("n4",))
+        await node.propose(PutPool(spec=spec, id="e" * 16))
+        for report in (PoolReport(token="t"), PoolReport("t", "no files", is_empty=True)):
+            await node.propose(ReportPool("emptied", "e" * 16, report), "n4")
+
+
 def _renamed_copy(template: VmRecord, name: str) -> VmRecord:
     spec = replace(template.spec, name=name, nics=())
     return replace(template, name=name, uuid=name, spec=spec, revision=1, home=UNSET, moving=UNSET)
@@ -520,6 +533,8 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
         await prepare_lost_disk(node)
     if getattr(request, "name", "") == "copying":
         await prepare_live_copy(node)
+    if isinstance(request, r.AcceptEmptyPoolRequest):
+        await prepare_empty_pool(node)
     if isinstance(request, r.AdoptDiskRequest | r.AdoptUnusedDataRequest):
         await prepare_orphan(node)
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:

@@ -49,7 +49,7 @@ from blixard.model.placement import BalanceMode, PlacementRules, PlacementSpec, 
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.pool_drivers import PoolDriver
 from blixard.model.replicated import commands as c
-from blixard.model.replicated import pools
+from blixard.model.replicated import pools, rollbacks
 from blixard.model.replicated.backup_operations import (
     AbandonBackupOperation,
     AdvanceBackupOperation,
@@ -104,6 +104,7 @@ from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
 from blixard.state.machine import StateMachine
 from blixard.state.migration.drain import active_batch, vms_needing_step
+from blixard.state.vm.rollbacks import markable_disks
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.clone_history import append_clone_commands
@@ -249,6 +250,7 @@ async def storage_pools(node: InProcessNode) -> None:
         pools.BeginDiskMove(disk=disk, turn=0, target=""),
         pools.EndDiskMove(disk=disk, turn=location.turn, moved=True),
         pools.DropPool(name="nas"),
+        pools.AcceptEmptyPool(name="nas", id=pool_id),
         pools.PutPool(spec=replace(spec, name="unused"), id="0" * 16),
         pools.DropPool(name="unused"),
     ):
@@ -899,6 +901,9 @@ async def vm_replicas(node: InProcessNode) -> None:
     disks = (DiskDamageRecord(volume="", problem="has a damaged header"),)
     damage = ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks)
     firmware = ReportFirmwareState(vm.uuid, vm.revision, FirmwareStateRecord((FirmwarePart.TPM,)))
+    marked = tuple(markable_disks(node.state, vm))
+    captures = rollbacks.RecordCaptures(vm.uuid, rollbacks.Captures(vm.permit_epoch, 2, marked))
+    older = rollbacks.ReportRollback(vm.uuid, vm.revision, marked, rollbacks.Rollback(("",), 1, 2))
     for proposer, body in (
         ("n9", report),
         ("n1", replace(report, epoch=99)),
@@ -919,6 +924,12 @@ async def vm_replicas(node: InProcessNode) -> None:
         ("n1", replace(firmware, revision=0)),
         ("n1", firmware),
         ("n1", replace(firmware, found=FirmwareStateRecord())),
+        ("n1", replace(captures, captures=rollbacks.Captures(99))),
+        ("n1", captures),
+        ("n1", replace(older, disks=())),
+        ("n1", older),
+        ("n1", rollbacks.KeepRolledBackDisks(vm.uuid)),
+        ("n1", rollbacks.KeepRolledBackDisks(vm.uuid)),
     ):
         await node.propose(body, proposer)
 

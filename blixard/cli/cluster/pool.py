@@ -210,6 +210,38 @@ async def delete(session: Session, name: Name) -> None:
     session.show_result({}, f"{name} is deleted")
 
 
+@command("pool accept-empty", prompt="Give up the disks that the storage of pool {name} has held")
+async def accept_empty(
+    session: Session,
+    name: Name,
+    node: Annotated[
+        str,
+        typer.Option(
+            "--node",
+            metavar="NODE",
+            help="The node with the replaced drive. Required for a local pool.",
+            autocompletion=node_names,
+        ),
+    ] = "",
+) -> None:
+    """Accept a replaced, empty drive or export of a pool.
+
+    Mount the new file system at the pool's path first. The disks that were in the pool are recorded
+    as lost, and 'blixard status' then shows how each VM gets its data back. No file is deleted.
+
+    Examples:
+        blixard pool accept-empty fast --node node2 --yes
+    """
+    reply = await session.client.accept_empty_pool(name, node=node)
+    lines = [f"{name} is accepted as empty" if reply.changed else f"{name} is not empty"]
+    for label, names in (("VMs with lost disks", reply.vms), ("lost volumes", reply.volumes)):
+        if names:
+            lines.append(f"{label}: {', '.join(names)}")
+    if reply.vms or reply.volumes:
+        lines.append("'blixard status' shows how to get their data back")
+    session.show_result(reply, _result(reply.pool, "\n".join(lines)))
+
+
 @command("pool show")
 async def show(session: Session, name: Name) -> None:
     """Show a storage pool and its state on each node.

@@ -28,7 +28,7 @@ from blixard.model.vm_recovery import OldDisk
     "vm recover",
     option_groups={
         "Failed node options": "--from --all --host-is-off",
-        "Target options": "--node --old-disk --force",
+        "Target options": "--node --old-disk --keep-disks --force",
     },
 )
 async def recover(
@@ -56,6 +56,14 @@ async def recover(
             "the VM leaves become an old disk.",
         ),
     ] = "",
+    keep_disks: Annotated[
+        bool,
+        typer.Option(
+            "--keep-disks",
+            help="Do not fail over. Keep disks that have gone back in time, and give up the newer "
+            "data: the replicas are overwritten, and new backups rank above the existing ones.",
+        ),
+    ] = False,
     host_is_off: Annotated[
         bool,
         typer.Option(
@@ -114,6 +122,7 @@ async def recover(
         blixard vm recover web1 --dry-run
         blixard vm recover --all --from node2 --host-is-off
         blixard vm recover web1 --old-disk 5f3a9c01
+        blixard vm recover web1 --keep-disks
     """
     if bool(names) == all_:
         raise typer.BadParameter("give either VM names or --all", param_hint="NAME")
@@ -137,6 +146,7 @@ async def recover(
             force=force,
             dry_run=dry_run,
             old_disk=old_disk,
+            keep_disks=keep_disks,
         )
         if reply.vm is None or reply.recovery is None:
             return reply
@@ -176,6 +186,8 @@ async def _list_vm_names(session: Session, node: str) -> list[str]:
 def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
     vm, failover = reply.vm, reply.recovery
     assert vm is not None, "every reply has it"
+    if failover is None and reply.changed:
+        return f"{vm.spec.name} {'would keep' if dry_run else 'keeps'} its older disks"
     if failover is None:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
     if vm.status.state is VmState.DELETING:

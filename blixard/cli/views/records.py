@@ -391,6 +391,8 @@ def format_time(unix_ms: int) -> str:
 def _disk_note(vm: Vm) -> str:
     if vm.status.root_disk_lost or vm.status.lost_volumes:
         return " (disk lost)"
+    if vm.status.rolled_back:
+        return " (rolled back)"
     if vm.status.lost_firmware_state:
         return " (firmware state lost)"
     if vm.status.live_copy:

@@ -51,6 +51,16 @@ class PoolCalls(Calls):
         request = r.DeletePoolRequest(name=name, dry_run=dry_run, tenant=tenant)
         return await self._unary(request, r.PoolReply)
 
+    async def accept_empty_pool(
+        self, name: str, *, node: str = "", dry_run: bool = False
+    ) -> r.AcceptEmptyPoolReply:
+        """Accept a replaced drive or export of a pool, and record its former disks as lost.
+
+        :param node: the node with the replaced drive. Required for a local pool.
+        """
+        request = r.AcceptEmptyPoolRequest(name=name, node=node, dry_run=dry_run)
+        return await self._unary(request, r.AcceptEmptyPoolReply)
+
     async def pool(self, name: str) -> Pool:
         """Return a storage pool."""
         reply = await self._unary(r.GetPoolRequest(name=name), r.PoolReply)

@@ -27,6 +27,7 @@ class VmRecoveryCalls(Calls):
         force: bool = False,
         dry_run: bool = False,
         old_disk: str = "",
+        keep_disks: bool = False,
     ) -> r.RecoverVmReply:
         """Fail a VM over to its replica on `node`, or to its newest replica.
 
@@ -40,6 +41,8 @@ class VmRecoveryCalls(Calls):
         :param dry_run: only report what would be done, and which data would be lost.
         :param old_disk: the ID of an old disk to use instead of a replica. A reachable node first
             shuts the guest down. The disks that the VM leaves become an old disk.
+        :param keep_disks: fail nothing over, and accept the VM's rolled-back disks. Their data then
+            replaces the newer replicas.
         """
         request = r.RecoverVmRequest(
             name=name,
@@ -49,6 +52,7 @@ class VmRecoveryCalls(Calls):
             force=force,
             dry_run=dry_run,
             old_disk=old_disk,
+            keep_disks=keep_disks,
         )
         time_limit = max(self._timeout, _FAILOVER_SECONDS)
         return await self._unary(request, r.RecoverVmReply, timeout_seconds=time_limit)

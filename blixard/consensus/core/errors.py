@@ -33,15 +33,15 @@ class InvalidMessage(BlixardError):
 class LogLost(BlixardError):
     """This node no longer has entries that it acknowledged: its storage was lost or replaced.
 
-    The node must stop, be removed from the cluster, and join again with a new ID.
+    The node must stop for good, and its member must be replaced. Only the current leader knows what
+    the node has acknowledged, so the caller must remember the error across restarts.
     """
 
     def __init__(self, commit: int, last_index: int) -> None:
         super().__init__(
             Code.INTERNAL,
             f"this node acknowledged entries up to {commit}, which are committed, but its log "
-            f"ends at {last_index}: its storage was lost or replaced; remove the node and join it "
-            "again",
+            f"ends at {last_index}: its storage was lost or rolled back; replace the member",
         )
 
 

@@ -11,6 +11,7 @@ import structlog
 from blixard.aiokit.pacing import running_clock
 from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.consensus.agent.agent import Agent
+from blixard.consensus.core.errors import LogLost
 from blixard.consensus.core.messages import ConfChange, ConfState, Message
 from blixard.consensus.fatal import OnFatal, exit_process
 from blixard.consensus.phase import Phase, not_serving_error
@@ -50,6 +51,7 @@ class RaftEngine:
         name_of: Callable[[int], str] = str,
         options: Options = _DEFAULTS,
         on_fatal: OnFatal = exit_process,
+        on_log_lost: Callable[[str], None] = lambda reason: None,
         before_snapshot: Callable[[int], None] = lambda index: None,
         on_flush: Callable[[float], None] = lambda seconds: None,
         worker: Callable[[str], Worker] = WorkerThread,
@@ -62,6 +64,8 @@ class RaftEngine:
         :param name_of: returns the name of a member, given its ID.
         :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
             writes, sends and acknowledges nothing more.
+        :param on_log_lost: called with the message of `LogLost`, before `on_fatal`. Must keep the
+            node from starting with this log again.
         :param before_snapshot: called with a snapshot's index before the log is compacted up to
             that index. Must fsync any data derived from the entries, which cannot be replayed
             afterwards. Runs in a thread and may block. If it raises OSError, the log is not
@@ -76,6 +80,7 @@ class RaftEngine:
         self._name_of = name_of
         self._options = options
         self._on_fatal = on_fatal
+        self._on_log_lost = on_log_lost
         self._before_snapshot = before_snapshot
         self._on_flush = on_flush
         self._flush_times: FlushTimes | None = None
@@ -162,6 +167,8 @@ class RaftEngine:
         self._phase, self._failure = Phase.HALTED, _describe_failure(cause)
         if self._member is not None:
             self._member.halt()
+        if isinstance(cause, LogLost):
+            self._on_log_lost(cause.message)
         if not starting:  # during startup, `start` raises the failure instead
             try:
                 _log.critical("consensus_halted", exc_info=cause)

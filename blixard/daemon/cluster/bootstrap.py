@@ -9,11 +9,13 @@ from pathlib import Path
 import structlog
 
 from blixard.consensus.core.messages import ConfState
+from blixard.consensus.storage.durable import sync_directory_entries
 from blixard.consensus.storage.lock import DirectoryLock
 from blixard.consensus.storage.log import Log
 from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.layout import (
+    LOG_LOST,
     OLD_LOG,
     OLD_SNAPSHOTS,
     DirectoryState,
@@ -39,9 +41,11 @@ def open_log(data_dir: Path, log_dir: Path | None = None) -> RaftStore:
 
     :param log_dir: the directory on another disk for the log's segments.
     :raises BlixardError: if the log cannot be opened; FAILED_PRECONDITION if the node has a
-        cluster's certificates but no log.
+        cluster's certificates but no log, or if its log has gone back in time.
     """
     directory = data_dir / "raft"
+    if (directory / LOG_LOST).exists():
+        raise BlixardError(Code.FAILED_PRECONDITION, _lost_log_message(directory))
     match state_of(directory):
         case DirectoryState.SINGLE_NODE:
             upgrade_single_node(directory, new_identity(_read_cluster_id(directory)))
@@ -60,6 +64,29 @@ def open_log(data_dir: Path, log_dir: Path | None = None) -> RaftStore:
             _log.info("bootstrapped a new cluster", cluster=identity.cluster_id)
     place_log(directory, log_dir)
     return RaftStore.open(directory)
+
+
+def remember_lost_log(data_dir: Path, reason: str) -> None:
+    """Make `open_log` refuse a log that lacks acknowledged entries. Blocking.
+
+    The next leader does not know what this member has acknowledged, and would accept the log.
+    """
+    directory = data_dir / "raft"
+    try:
+        (directory / LOG_LOST).touch()  # An empty file also fits on a full disk.
+        sync_directory_entries(directory)
+    except (OSError, BlixardError) as error:
+        _log.error("failed to record that the Raft log is outdated", error=str(error))
+    _log.critical("the Raft log is outdated", reason=reason, remedy=_lost_log_message(directory))
+
+
+def _lost_log_message(directory: Path) -> str:
+    return (
+        f"the Raft log in {directory} lacks changes that this node has acknowledged, so the host's "
+        "disk was rolled back or replaced. Replace the member, which keeps its VMs: move "
+        f"{directory} away, run 'blixard cluster token create --replace NODE' on another node with "
+        "this node's name, and run 'blixardd --rejoin ADDRESS --token-file FILE' on this host"
+    )
 
 
 def new_identity(cluster_id: str = "") -> Identity:

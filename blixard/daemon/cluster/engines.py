@@ -14,7 +14,7 @@ from blixard.consensus.raft import options as raft_options
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.ports import Network
 from blixard.consensus.storage.raft.identity import Identity
-from blixard.daemon.cluster.bootstrap import new_identity, open_log
+from blixard.daemon.cluster.bootstrap import new_identity, open_log, remember_lost_log
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.security.node_identity import NodeIdentity
@@ -56,6 +56,7 @@ def make_engine(
             random=secrets.randbelow,
             name_of=name_of,
             options=raft_options.Options(snapshot_entries=snapshot_entries),
+            on_log_lost=partial(remember_lost_log, data_dir),
             on_flush=on_flush,
             before_snapshot=before_snapshot,
         )

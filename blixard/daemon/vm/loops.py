@@ -255,6 +255,7 @@ class VmLoops:
             strays=self._strays,
             pools=pools,
             descriptions=ports.descriptions,
+            captures=ports.captures,
             find_lost_disks=self._vms.find_lost_disks,
             merge_replica=ports.replicas.merge,
         )

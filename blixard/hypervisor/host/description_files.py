@@ -21,6 +21,7 @@ def save(layout: Layout, name: str, content: bytes) -> None:
     """Durably replace a description. b'' removes it, which a crash may undo without harm."""
     path = layout.description(name)
     if not content:
+        layout.capture_marker(name).unlink(missing_ok=True)  # The disk is gone too.
         path.unlink(missing_ok=True)
         return
     try:

@@ -45,6 +45,7 @@
         <uuid>/                the replica of another node's VM; see blixard.replication.index
       descriptions/
         <kind>-<id>.json       the records of the data above; see blixard.reconcile.descriptions
+      captures/<kind>-<id>     the time of a disk's last replication or backup
 
     <pool>/blixard-shared-<id>/ or blixard-local-<id>-<node>/
       vms/<uuid>/
@@ -55,6 +56,7 @@
       images/<sha256>          a copy of an image; see blixard.reconcile.pools.image_copies
       standby/<uuid>/          a replica, in a local pool; see blixard.replication.locations
       descriptions/            the records of the pool's root disks and volumes
+      captures/                the same files as in <data>, for the pool's disks
       nodes/<node>.<token>     lets other nodes verify that they mount the same file system
       nodes/<node>.lock        lets other nodes verify that they see this node's file locks
       images.note              the image directory that the disks of a shared pool refer to
@@ -289,6 +291,10 @@ class Layout:
     def description(self, name: str) -> Path:
         """Return the path of a description."""
         return self.descriptions / f"{name}.json"
+
+    def capture_marker(self, name: str) -> Path:
+        """Return the path of the capture marker of the disk whose description has that name."""
+        return self.descriptions.with_name("captures") / name
 
     def vm(self, uuid: str) -> VmFiles:
         """Return the paths of a VM's files."""

@@ -94,6 +94,17 @@ def measure(root: Path, node: str, token: str, *, shared: bool) -> tuple[int, in
     return stats.f_blocks * stats.f_frsize // MIB, stats.f_bavail * stats.f_frsize // MIB
 
 
+def is_empty(spec: PoolSpec, root: Path, node: str, token: str) -> bool:
+    """Return whether the pool's path is mounted, and lacks this node's token."""
+    if path_problem(Path(spec.path), plain_directory=spec.plain_directory):
+        return False
+    try:
+        _token_file(root, node, token).stat()
+    except FileNotFoundError:
+        return True
+    return False
+
+
 def find_tokens(root: Path, tokens: Mapping[str, str]) -> tuple[str, ...]:
     """Return those of the other nodes' `tokens` for which the pool has a token file."""
     return tuple(token for node, token in tokens.items() if _token_file(root, node, token).exists())

@@ -47,6 +47,7 @@ from blixard.model.replicated import (
     networks,
     notifications,
     pools,
+    rollbacks,
     sessions,
 )
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
@@ -830,6 +831,9 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | rollbacks.RecordCaptures
+    | rollbacks.ReportRollback
+    | rollbacks.KeepRolledBackDisks
     | ReportFirmwareState
     | ReportVerification
     | ha.RenewLease
@@ -859,6 +863,7 @@ Body = (
     | pools.PutPool
     | pools.DropPool
     | pools.ReportPool
+    | pools.AcceptEmptyPool
     | ceph_clients.InvalidateCephClients
     | ceph_clients.RecordCephClients
     | pools.BeginDiskMove

@@ -13,6 +13,7 @@ from blixard.model.vm_fields import FIELDS
 
 _EMPTY_REQUEST_SUFFIXES = (
     b',"replaces":""}',
+    b',"keep_disks":false}',
     b',"extra_limits":null}',
     b',"backups_from":""}',
     b',"packages":[]}',

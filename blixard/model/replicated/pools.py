@@ -8,6 +8,9 @@ from blixard.model.base import Value
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated.secret import Sealed
 
+EMPTY_POOLS_LEVEL = 23
+"""Feature level from which nodes report an empty pool, and an administrator can accept it."""
+
 
 class PutPool(Value, frozen=True, tag="put_pool"):
     """Creates a pool with `id`, or changes a pool that is at `expect_revision`.
@@ -38,6 +41,14 @@ class ReportPool(Value, frozen=True, tag="report_pool"):
     id: str
     report: PoolReport
     seen_tokens: tuple[str, ...] = ()
+
+
+class AcceptEmptyPool(Value, frozen=True, tag="accept_empty_pool"):
+    """Gives up the former storage of a local pool on `node`, or of a shared pool on all nodes."""
+
+    name: str
+    id: str
+    node: str = ""
 
 
 class DiskRef(Value, frozen=True):

@@ -34,6 +34,7 @@ from blixard.model.replicated.firmware_state import FirmwareStateRecord
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.rollbacks import Captures, Rollback
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, SnapshotScope
 from blixard.model.standby import StandbyRecord
@@ -215,6 +216,9 @@ class VmRecord(Value, frozen=True):
 
     `root_epoch` is the epoch of the VM's last rebuild or return to another image. A replica of an
     earlier epoch has a former root disk.
+
+    `captures` lists the disks that have capture markers, and `rollback` the disks that have gone
+    back in time. Both are always UNSET before ROLLBACKS_LEVEL.
     """
 
     name: str
@@ -278,6 +282,8 @@ class VmRecord(Value, frozen=True):
     firmware_state: FirmwareStateRecord | UnsetType = UNSET
     unexamined: bool | UnsetType = UNSET
     root_epoch: int | UnsetType = UNSET
+    captures: Captures | UnsetType = UNSET
+    rollback: Rollback | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:

@@ -29,6 +29,23 @@ class DeletePoolRequest(Value, frozen=True):
     tenant: str = ""
 
 
+class AcceptEmptyPoolRequest(Value, frozen=True):
+    """`node` has the replaced drive of a local pool. A shared pool is accepted for all nodes."""
+
+    name: str = ""
+    node: str = ""
+    dry_run: bool = False
+
+
+class AcceptEmptyPoolReply(Value, frozen=True):
+    """`vms` have lost a disk, and `volumes` are lost. `changed` is false for a usable pool."""
+
+    pool: Pool | None = None
+    changed: bool = False
+    vms: tuple[str, ...] = ()
+    volumes: tuple[str, ...] = ()
+
+
 class GetPoolRequest(Value, frozen=True):
     name: str = ""
 

@@ -43,6 +43,9 @@ class RecoverVmRequest(Value, frozen=True):
 
     `old_disk` is the ID of an old disk to use instead of a replica. A reachable node first shuts
     the guest down. `force` then also accepts the risks to data that the refusal has named.
+
+    `keep_disks` fails nothing over. It accepts the VM's rolled-back disks, whose data then replaces
+    the newer replicas.
     """
 
     name: str = ""
@@ -52,6 +55,7 @@ class RecoverVmRequest(Value, frozen=True):
     force: bool = False
     dry_run: bool = False
     old_disk: str = ""
+    keep_disks: bool = False
 
 
 class RecoverVmReply(Value, frozen=True):

@@ -200,6 +200,7 @@ class _BackupJob:
             return BackupResult(existing[0])
         last = await handle.run(partial(_newest_readable_body, backups=recent))
         vm = await self._wait_until_settled()
+        await self._require_newest(recent)
         await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         if full:
             await handle.run(_enable_reuse_verification)
@@ -218,6 +219,7 @@ class _BackupJob:
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(captured, backup_id, schedule)
         backup = replace(backup, version=self._version(captured, recent))
+        await self._mark_disks(captured, recent)
         doubts = await self._record_source(captured, backup)
         backup = await handle.run(
             partial(self._publish, backup=backup, captured=captured, image=image)
@@ -232,6 +234,20 @@ class _BackupJob:
             + ((self._freeze_problem,) if self._freeze_problem else ())
             + doubts,
         )
+
+    async def _require_newest(self, recent: Sequence[VmBackup]) -> None:
+        """Refuse a backup of rolled-back disks, which would rank above the newer backups."""
+        await self._ports.captures().require_newest(self._uuid, "backed up", backups=recent)
+
+    async def _mark_disks(self, captured: _CheckpointState, recent: Sequence[VmBackup]) -> None:
+        # The clock may have gone back since this node's earlier backups.
+        earlier = (backup.created_at_ms for backup in recent if backup.node == self._ports.node)
+        at_ms = max((captured.at_ms, *earlier))
+        try:
+            await self._ports.captures().mark(self._uuid, at_ms, is_backup=True)
+        except BlixardError as error:
+            if error.code is not Code.CONFLICT:  # A VM that has left needs no markers here.
+                raise
 
     async def _record_source(self, captured: _CheckpointState, backup: VmBackup) -> tuple[str, ...]:
         """Record any doubt about the disks before the backup becomes visible, and return a warning.

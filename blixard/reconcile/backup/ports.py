@@ -17,6 +17,7 @@ from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import BackupOperations
+from blixard.reconcile.captures import CaptureMarkers
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.pending_changes import PendingChanges
 from blixard.security.secretbox import SecretBox
@@ -28,7 +29,8 @@ class BackupPorts:
     """The dependencies of a backup, whether an API call or a schedule starts the backup.
 
     `state` contains the resources of all tenants. `propose` commits a command on behalf of this
-    node. `hypervisor` and `pending_changes` raise UNAVAILABLE until the hypervisor is available.
+    node. `hypervisor`, `captures` and `pending_changes` raise UNAVAILABLE until the hypervisor is
+    available.
     """
 
     node: str
@@ -41,6 +43,7 @@ class BackupPorts:
     stores: BackupStores
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]
+    captures: Callable[[], CaptureMarkers]
     pending_changes: Callable[[], PendingChanges]
     find_lost_disks: Callable[[str], Awaitable[None]]
     secrets: Callable[[], SecretBox]

@@ -14,7 +14,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.host import description_files
+from blixard.hypervisor.host import capture_markers, description_files
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pool import PoolRecord
@@ -75,6 +75,29 @@ class DescriptionStore:
         if pool.spec.capabilities.files:
             return await self._run(pool, ref, path.exists)
         return await self._pools.drivers.of_pool(pool.spec).exists(str(path))
+
+    async def read_marker(self, ref: DataRef) -> int | None:
+        """Call `capture_markers.load` for a disk that is a file. None if the disk is missing."""
+        layout = self._pools.paths.layout(ref.pool)
+        disk = layout.volume(ref.key) if ref.kind is DataKind.VOLUME else layout.root_disk(ref.key)
+
+        def read() -> int | None:
+            # Look for the disk last, because an unmounted pool has no marker either.
+            at_ms = capture_markers.load(layout, ref.name)
+            return at_ms if disk.exists() else None
+
+        return await self._in_storage(ref, read, "reading a capture marker")
+
+    async def advance_marker(self, ref: DataRef, at_ms: int) -> None:
+        """Call `capture_markers.advance` for a disk that is a file."""
+        work = partial(capture_markers.advance, self._pools.paths.layout(ref.pool), ref.name, at_ms)
+        await self._in_storage(ref, work, "writing a capture marker")
+
+    async def _in_storage(self, ref: DataRef, work: Callable[[], T], action: str) -> T:
+        if ref.pool:
+            return await self._run(await self._available_pool(ref.pool), ref, work)
+        with file_errors(action):
+            return await in_thread(work)
 
     async def list_described(self) -> list[DataRef]:
         """Return the data that has a description in the data directory."""

@@ -28,7 +28,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.health import RESET_FACTS_LEVEL
-from blixard.model.replicated.pools import ReportPool
+from blixard.model.replicated.pools import EMPTY_POOLS_LEVEL, ReportPool
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
@@ -38,6 +38,8 @@ from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
+from blixard.state.pools.disks import disks_of
+from blixard.state.pools.empty import accept_command
 from blixard.state.pools.fencing import report_of, verdict
 
 _log = structlog.get_logger(__name__)
@@ -104,7 +106,7 @@ class PoolLoop:
         await cancel_and_wait_all([task for pool in self._pools.values() for task in pool.tasks])
 
     async def _watch_state(self) -> None:
-        ports = self._ports
+        ports, replaced = self._ports, set[str]()
         async for _ in ports.watch(lambda: (ports.state().pools,)):
             local = {p.id: p for p in ports.state().pools.values() if p.spec.includes(ports.node)}
             for pool_id in self._pools.keys() - local.keys():
@@ -113,9 +115,20 @@ class PoolLoop:
             for pool_id, pool in local.items():
                 if pool_id not in self._pools:
                     self._pools[pool_id] = self._start_tasks(pool)
-                elif _unverified_tokens(pool):
+                elif _unverified_tokens(pool) or ports.node not in pool.reports:
                     self._pools[pool_id].wakeup.set()
+                if (report := pool.reports.get(ports.node)) and report.is_empty:
+                    replaced.add(pool_id)
+                elif pool_id in replaced and ports.node in pool.verified:
+                    replaced.remove(pool_id)
+                    self._wake_vms_in(pool)
                 self._pools[pool_id].lock_tester.wake()
+
+    def _wake_vms_in(self, pool: PoolRecord) -> None:
+        state = self._ports.state()
+        for vm in state.vms_on(self._ports.node):
+            if any(pool.spec.name in disk.pools for disk in disks_of(state, vm)):
+                self._wake_vm(vm.uuid)
 
     def _start_tasks(self, pool: PoolRecord) -> _PoolTasks:
         ports, name, wakeup = self._ports, pool.spec.name, asyncio.Event()
@@ -201,6 +214,9 @@ class PoolLoop:
             report = PoolReport(token=token if node in pool.verified else "", problem=error.message)
             if ports.state().level >= RESET_FACTS_LEVEL:
                 report = replace(report, is_hung=isinstance(error, HungPoolError))
+            if report.token and not report.is_hung and await self._is_empty(pool, report.token):
+                advice = f"If the storage was replaced, run {accept_command(pool, node)}"
+                report = replace(report, problem=f"{report.problem}. {advice}", is_empty=True)
             # Keep the test results, so that VMs can fail over from a node that has lost the pool.
             if last := report_of(pool, node):
                 report = replace(report, fencing=replace(last, challenge=0))
@@ -208,6 +224,14 @@ class PoolLoop:
         is_usable = await self._report(pool, report, seen)
         self._reported_at[pool.id] = started_at
         return is_usable
+
+    async def _is_empty(self, pool: PoolRecord, token: str) -> bool:
+        ports, root = self._ports, root_of(pool, self._ports.node)
+        if ports.state().level >= EMPTY_POOLS_LEVEL:
+            with suppress(BlixardError):
+                check = partial(pool_files.is_empty, pool.spec, root, ports.node, token)
+                return await ports.pools.examine(pool, "empty", check)
+        return False
 
     async def _report(
         self, pool: PoolRecord, report: PoolReport, seen: tuple[str, ...] = ()

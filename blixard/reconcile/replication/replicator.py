@@ -285,6 +285,7 @@ class Replicator:
                         now_ms=ports.now_ms,
                         on_replica_state=on_replica_status,
                         on_progress=on_progress,
+                        before_checkpoint=partial(self._before_checkpoint, vm),
                     )
             has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
             is_at_rest = has_all_volumes and observed is not None and is_off(observed)
@@ -334,6 +335,15 @@ class Replicator:
             0 if replication_connection is None else replication_connection.sent_bytes,
             not replica_state.failures,
         )
+
+    async def _before_checkpoint(
+        self, vm: VmRecord, at_ms: int, replaced: ReplicaCheckpoint | None
+    ) -> None:
+        """Refuse to replace a replica with older disks, and mark the disks otherwise."""
+        captures = self._ports.vms.captures
+        replica_ms = replaced.taken_at_ms if replaced and replaced.epoch == vm.permit_epoch else 0
+        await captures.require_newest(vm.uuid, "replicated", replica_at_ms=replica_ms)
+        await captures.mark(vm.uuid, max(at_ms, replica_ms))
 
     async def _report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> float:
         """Report the replicas' status if a report is due, and return when the next is due."""

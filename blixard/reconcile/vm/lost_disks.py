@@ -82,9 +82,11 @@ class DiskPresence:
             return False
         with suppress(BlixardError):  # An unavailable pool proves no loss, and is reported itself.
             await self._record(vm, await self._find_missing(vm))
+            await self._ports.captures.check(vm.uuid)
             self._checked_revision = vm.revision
             self._recheck_at = time.monotonic() + RECHECK_SECONDS
-        return self._ports.state().vms.get(vm.uuid, vm).disk_damage != vm.disk_damage
+        new = self._ports.state().vms.get(vm.uuid, vm)
+        return (new.disk_damage, new.rollback) != (vm.disk_damage, vm.rollback)
 
     async def require_all(self, vm: VmRecord) -> None:
         """Raise FAILED_PRECONDITION with the reason DISK_LOST if a disk is missing."""

@@ -14,7 +14,8 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.pools.disks import access_blocker, is_shared
+from blixard.state.pools.disks import access_blocker, disks_of, is_shared
+from blixard.state.pools.empty import accept_command, empty_nodes
 
 
 class PoolChoice(NamedTuple):
@@ -71,6 +72,19 @@ def choose_pools(
             "disks are on shared pools"
         )
     return PoolChoice(replace(spec, pool=pools[0]), tuple(pools[1:]), tuple(warnings))
+
+
+def require_no_empty_pool(state: ClusterState, vm: VmRecord) -> None:
+    """Refuse a restore in place that would fill the data directory, although a new drive waits."""
+    for disk in disks_of(state, vm):
+        pool = state.pools.get(disk.location.pool)
+        if pool is not None and vm.node in empty_nodes(state, pool):
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"pool {pool.spec.name} is empty on node {vm.node}. If its storage was replaced, "
+                f"run '{accept_command(pool, vm.node)}' first. To restore elsewhere, name a pool",
+                field="pool",
+            )
 
 
 def _blocker(state: ClusterState, name: str, tenant: str, nodes: Sequence[str]) -> str:

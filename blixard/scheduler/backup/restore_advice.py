@@ -31,10 +31,11 @@ def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
         return ""
     restore = f"vm backup restore {vm.name}"
     if vm.kept_snapshots:
+        needed = "what you need from its snapshots" if vm.rollback else "its newer data"
         return (
             "snapshots prevent a restore in place. If the VM has a backup, "
             + _run([f"{restore} --name {copy_name(state, vm)}"])
-            + ", and delete the damaged VM after you have saved its newer data"
+            + f", and delete the damaged VM after you have saved {needed}"
         )
     commands, note = [f"vm stop {vm.name} --force"], ""
     if len(damaged) > len(vm.spec.disks):

@@ -21,7 +21,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.backup.devices import omit_unavailable_devices
-from blixard.scheduler.backup.pools import choose_pools
+from blixard.scheduler.backup.pools import choose_pools, require_no_empty_pool
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
@@ -273,6 +273,8 @@ class RestorePlan:
                 by_id=bool(self._request.backup),
             )
             return current
+        if not self._request.pool:
+            require_no_empty_pool(state, current)
         # The command's rule refuses a running VM. Other obstacles are reported first, so that
         # the caller does not stop a guest for a restore that is then refused.
         needs_stop = (

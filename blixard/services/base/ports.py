@@ -14,6 +14,7 @@ from blixard.images.remote.fetch import Downloader
 from blixard.model.image import CatalogEntry
 from blixard.model.requests import TransportStatusReply
 from blixard.observability.diagnostics import Diagnostics
+from blixard.reconcile.captures import CaptureMarkers
 from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.host.stray_loop import StrayLoop
@@ -130,6 +131,7 @@ class GuestPorts:
     strays: StrayLoop
     pools: PoolAccess
     descriptions: Descriptions
+    captures: CaptureMarkers
     find_lost_disks: Callable[[str], Awaitable[None]]
     merge_replica: Callable[[str], Awaitable[None]]
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.replicated.commands import POOLS_LEVEL, RBD_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
+from blixard.model.replicated.pools import EMPTY_POOLS_LEVEL
 from blixard.model.syntax.rule import NO_RULE
 from blixard.model.syntax.validate import line
 from blixard.services.base.rpc import Rpc
-from blixard.services.pools import ceph_check, orphans, path_check, service
+from blixard.services.pools import accept_empty, ceph_check, orphans, path_check, service
 from blixard.services.validation import pools
 from blixard.services.validation.fields import NAME, NODE, OWNER
 from blixard.services.validation.networks import OWNER_OR_ALL
@@ -22,6 +23,12 @@ RPCS = (
         level=POOLS_LEVEL,
     ),
     Rpc(r.DeletePoolRequest, service.delete_pool, NAME | OWNER_OR_ALL, level=POOLS_LEVEL),
+    Rpc(
+        r.AcceptEmptyPoolRequest,
+        accept_empty.accept_empty_pool,
+        NAME | NODE,
+        level=EMPTY_POOLS_LEVEL,
+    ),
     Rpc(r.GetPoolRequest, service.get_pool, NAME),
     Rpc(r.ListPoolsRequest, service.list_pools),
     Rpc(r.ListOrphanedDisksRequest, orphans.list_orphaned_disks, NAME | NODE),

@@ -33,6 +33,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 from blixard.state.pools import disks, fencing
+from blixard.state.pools.empty import empty_nodes
 from blixard.state.pools.records import fixed_fields
 
 EXAMINE_SECONDS = 8.0
@@ -74,7 +75,7 @@ async def delete_pool(ctx: CallContext, request: r.DeletePoolRequest) -> r.PoolR
     """Delete a pool that holds no disk."""
 
     def decide(state: ClusterState) -> Decision:
-        memo = _diff(_require(ctx, state, request.name), None)
+        memo = _diff(require_pool(ctx, state, request.name), None)
         return Decision(body=DropPool(name=request.name), memo=memo)
 
     return await _change(ctx, request.name, decide, dry_run=request.dry_run)
@@ -83,7 +84,7 @@ async def delete_pool(ctx: CallContext, request: r.DeletePoolRequest) -> r.PoolR
 async def get_pool(ctx: CallContext, request: r.GetPoolRequest) -> r.PoolReply:
     """Return a pool. Another tenant's pool is NOT_FOUND."""
     state = ctx.node_ctx.state
-    return r.PoolReply(pool=_view(ctx, state, _require(ctx, state, request.name)))
+    return r.PoolReply(pool=pool_view(ctx, state, require_pool(ctx, state, request.name)))
 
 
 async def list_pools(ctx: CallContext, request: r.ListPoolsRequest) -> r.ListPoolsReply:
@@ -91,7 +92,7 @@ async def list_pools(ctx: CallContext, request: r.ListPoolsRequest) -> r.ListPoo
     state = ctx.node_ctx.state
     pools = (state.pools[name] for name in sorted(state.pools))
     return r.ListPoolsReply(
-        pools=tuple(_view(ctx, state, pool) for pool in pools if _is_visible(ctx, pool))
+        pools=tuple(pool_view(ctx, state, pool) for pool in pools if _is_visible(ctx, pool))
     )
 
 
@@ -104,17 +105,18 @@ async def _change(
         state, memo = ctx.dry_run(decision.body), decision.memo
     else:
         if (outcome := await ctx.commit(decide)) is not None:
-            await _wait_until_examined(ctx, name, old)
+            await wait_until_examined(ctx, name, old)
         state, memo = ctx.node_ctx.state, b"" if outcome is None else outcome.memo
     record = state.pools.get(name)
     before, after = msgspec.msgpack.decode(memo or _diff(record, record.spec if record else None))
-    view = None if record is None else _view(ctx, state, record)
+    view = None if record is None else pool_view(ctx, state, record)
     if dry_run and view is not None and view.spec.capabilities.files:
         view = await with_checked_paths(ctx, view, old.spec if old else None)
     return r.PoolReply(pool=view, changed=bool(memo), before=before, after=after)
 
 
-async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | None) -> None:
+async def wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | None) -> None:
+    """Wait briefly for the reports of the pool's nodes. `old` is the pool before a change."""
     pending, new = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}, ctx.node_ctx.state.pools.get(name)
     if old and new and new.spec.plain_directory and not old.spec.plain_directory:
         # This call turned on `plain_directory`, so the pool's path no longer has to be a mount
@@ -187,7 +189,8 @@ def _is_visible(ctx: CallContext, pool: PoolRecord) -> bool:
     return not tenants or any(map(pool.spec.admits, tenants))
 
 
-def _require(ctx: CallContext, state: ClusterState, name: str) -> PoolRecord:
+def require_pool(ctx: CallContext, state: ClusterState, name: str) -> PoolRecord:
+    """Return a pool that the caller may see, or raise NOT_FOUND."""
     pool = state.pools.get(name)
     if pool is None or not _is_visible(ctx, pool):
         raise BlixardError(Code.NOT_FOUND, f"there is no pool {name}", field="name")
@@ -195,7 +198,7 @@ def _require(ctx: CallContext, state: ClusterState, name: str) -> PoolRecord:
 
 
 def _nodes(state: ClusterState, pool: PoolRecord) -> list[PoolNode]:
-    nodes = []
+    nodes, empty = [], empty_nodes(state, pool)
     for node in filter(pool.spec.includes, sorted(state.nodes)):
         report = pool.reports.get(node, PoolReport())
         problem = unreachable_reason(state, node) or disks.problem_on(pool, node)
@@ -212,12 +215,14 @@ def _nodes(state: ClusterState, pool: PoolRecord) -> list[PoolNode]:
                 fencing_reason=verdict.reason,
                 advice=fencing.mount_advice(mount),
                 warning=report.warning or "",
+                empty=node in empty,
             )
         )
     return nodes
 
 
-def _view(ctx: CallContext, state: ClusterState, pool: PoolRecord) -> Pool:
+def pool_view(ctx: CallContext, state: ClusterState, pool: PoolRecord) -> Pool:
+    """Return a pool as the caller sees it."""
     spec, stored = pool.spec, list(disks.disks_in(state, pool.spec.name))
     used_mib = Counter[str]()
     for disk in stored:

@@ -17,7 +17,7 @@ from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
-from blixard.state.pools import disks, fencing
+from blixard.state.pools import disks, empty, fencing
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
@@ -46,10 +46,36 @@ def pools(facts: Facts) -> Iterator[Problem]:
         if facts.tenants is None or any(map(pool.spec.admits, facts.tenants)):
             # The last report of an unreachable node says nothing about the pool's current state.
             nodes = [node for node in pool.reports if not unreachable_since(state, node)]
-            yield from _unavailable(facts, pool, nodes, in_use)
+            empty_nodes = empty.empty_nodes(state, pool)
+            others = [node for node in nodes if node not in empty_nodes]
+            yield from _empty(facts, pool, empty_nodes, in_use)
+            yield from _unavailable(facts, pool, others, in_use)
             yield from _unsafe(facts, pool, nodes, has_ha_vms=pool.spec.name in ha_pools)
             yield from _degraded(facts, pool, nodes)
             yield from _low_space(facts, pool, nodes)
+
+
+def _empty(
+    facts: Facts, pool: PoolRecord, nodes: list[str], in_use: set[tuple[str, str]]
+) -> Iterator[Problem]:
+    if not nodes:
+        return
+    name, storage = pool.spec.name, "export" if pool.spec.shared else "drive"
+    commands = dict.fromkeys(f"'{empty.accept_command(pool, node)}'" for node in nodes)
+    has_disks = any((name, node) in in_use for node in nodes)
+    yield Problem(
+        kind=ProblemKind.POOL_EMPTY,
+        subject=f"pool/{name}",
+        severity=Severity.CRITICAL if has_disks else Severity.WARNING,
+        summary=f"pool {name} is empty on {join_names(nodes)}",
+        detail=f"{pool.spec.path} does not contain the pool's files",
+        remedy=facts.privileged(
+            f"if the pool's file system still exists, mount it. If the {storage} was replaced, run "
+            f"{' and '.join(commands)}, which records the disks that were there as lost"
+        ),
+        node=nodes[0] if len(nodes) == 1 and not pool.spec.shared else "",
+        tenant=pool.spec.tenant,
+    )
 
 
 def _unavailable(

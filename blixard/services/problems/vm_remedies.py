@@ -5,6 +5,9 @@ A failover is advised only if the planner of `blixard vm recover` accepts it in 
 
 from __future__ import annotations
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
@@ -75,6 +78,22 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
         )
     obstacle = _failover_obstacle(facts, vm, host_is_off=False)
     return facts.privileged(f"fail over to the replica{obstacle}")
+
+
+def for_rollback(facts: Facts, vm: VmRecord) -> str:
+    """Return both choices for rolled-back disks. Only the one that loses less is a command line."""
+    assert vm.rollback, "the VM has rolled-back disks"
+    if unreachable_since(facts.state, vm.node):
+        return for_lost_host(facts, vm)
+    replicas_ms = [replica.taken_at_ms for replica in vm.kept_standbys if replica.is_whole]
+    if replicas_ms and max(replicas_ms) >= vm.rollback.backup_at_ms:
+        newer = for_damaged_disk(facts, vm)
+    else:
+        newer = damaged_disks_advice(facts.state, replace(vm, standbys=UNSET))
+    return (
+        f"to return to the newer copy, {newer}. To keep the older disks instead, and give up the "
+        f"newer data, an administrator runs blixard vm recover {vm.name} --keep-disks"
+    )
 
 
 def _for_lost_firmware(facts: Facts, vm: VmRecord) -> str:

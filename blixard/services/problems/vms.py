@@ -39,6 +39,7 @@ from blixard.state.vm.firmware_state import (
     lost_firmware,
 )
 from blixard.state.vm.lost_disks import lost_disks, needs_base_image
+from blixard.state.vm.rollbacks import rolled_back_disks
 from blixard.state.vm.verification import describe_verification, is_verifying
 
 
@@ -108,11 +109,15 @@ def _classify(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
         if is_on(vm, state.operations) or vm.state is VmState.FAILED:
             yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_UNREACHABLE
     elif _is_down(facts, vm):
-        if not lost_disks(vm):  # VM_DISK_LOST has the same cause and remedy.
+        if not (lost_disks(vm) or rolled_back_disks(vm)):  # These have problems of their own.
             yield ProblemKind.HA_VM_DOWN if has_ha else ProblemKind.VM_DOWN
-    elif vm.state is not VmState.CREATING and not (lost_disks(vm) or lost_firmware(vm)):
+    elif vm.state is not VmState.CREATING and not (
+        lost_disks(vm) or lost_firmware(vm) or rolled_back_disks(vm)
+    ):
         yield from _classify_working(facts, vm)
-    if known_damage(vm):
+    if rolled_back_disks(vm) and not lost_disks(vm):
+        yield ProblemKind.VM_ROLLED_BACK
+    elif known_damage(vm):
         is_lost = lost_disks(vm) or lost_firmware(vm)
         yield ProblemKind.VM_DISK_LOST if is_lost else ProblemKind.VM_DISK_DAMAGED
     elif not (is_unreachable or vm.live_copy) and unavailable_images(facts, vm):
@@ -199,6 +204,14 @@ def _lost_disk(facts: Facts, vm: VmRecord) -> _Explanation:
     return _Explanation(f"has lost a disk on {vm.node}", detail, loss_remedy(facts, vm))
 
 
+def _rolled_back(facts: Facts, vm: VmRecord) -> _Explanation:
+    return _Explanation(
+        f"has older data on {vm.node} than its replica or backup",
+        describe_damage(known_damage(vm)),
+        remedies.for_rollback(facts, vm),
+    )
+
+
 def _unavailable_image(facts: Facts, vm: VmRecord) -> _Explanation:
     images = unavailable_images(facts, vm)
     can_start = images == [vm.image] and not needs_base_image(facts.state, vm)
@@ -248,6 +261,7 @@ _KINDS: dict[ProblemKind, tuple[Severity, Callable[[Facts, VmRecord], _Explanati
     ProblemKind.VM_DOWN: (Severity.CRITICAL, _outage),
     ProblemKind.VM_UNREACHABLE: (Severity.CRITICAL, _outage),
     ProblemKind.VM_DISK_LOST: (Severity.CRITICAL, _lost_disk),
+    ProblemKind.VM_ROLLED_BACK: (Severity.CRITICAL, _rolled_back),
     ProblemKind.VM_IMAGE_UNAVAILABLE: (Severity.CRITICAL, _unavailable_image),
     ProblemKind.VM_DISK_DAMAGED: (Severity.CRITICAL, _damaged_disk),
     ProblemKind.REPLICA_DAMAGED: (Severity.WARNING, _damaged_replica),

@@ -22,6 +22,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.disk_checks import lost_disks
 from blixard.services.replication.fencing import fencing_required_error, wait_until_unreachable
 from blixard.services.replication.handover import hand_over
+from blixard.services.replication.keep_disks import keep_disks
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.replication.old_disk_return import return_vm
 from blixard.services.views import records as views
@@ -38,6 +39,8 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
     """Fail a VM over to a replica node. A dry run stops no guest and proposes nothing."""
     node_ctx = ctx.node_ctx
     ctx.check_level(RECOVERY_LEVEL)
+    if request.keep_disks:
+        return await keep_disks(ctx, request)
     if not request.dry_run and (stored_outcome := ctx.stored_outcome()) is not None:
         return _reply(
             node_ctx,

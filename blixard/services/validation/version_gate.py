@@ -31,6 +31,7 @@ from blixard.model.replicated.firmware_state import (
 from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.members import REPLACEMENT_LEVEL
+from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL
 from blixard.model.requests import CreateVmRequest
 from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
 from blixard.model.restore_pause import INCARNATIONS_LEVEL
@@ -69,6 +70,7 @@ _FIELD_LEVELS = {
     "keep_volumes": LOST_DISKS_LEVEL,
     "firmware_state": FIRMWARE_STATE_LEVEL,
     "old_disk": OLD_DISK_RETURN_LEVEL,
+    "keep_disks": ROLLBACKS_LEVEL,
     "take_over": INCARNATIONS_LEVEL,
     "witness": c.HA_LEVEL,
     "deletion_protection": c.DELETION_PROTECTION_LEVEL,

@@ -46,6 +46,7 @@ from blixard.state.vm.firmware_state import (
     lost_firmware,
 )
 from blixard.state.vm.live_copy import describe_live_copy
+from blixard.state.vm.rollbacks import rolled_back_disks
 
 _EMPTY = VmSpec()
 _OMITTED_VALUES = {
@@ -95,6 +96,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         live_copy=record.live_copy.status if record.live_copy else None,
         devices=record.held_devices,
         unexamined=record.unexamined is True,
+        rolled_back=bool(rolled_back_disks(record)),
     )
     if not (outage := unreachable_reason(state, record.node)):
         return reported

@@ -13,6 +13,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
+from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL, Captures
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.state import failover
@@ -178,6 +179,8 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
             root_epoch=old.root_epoch,
             home=old.home,
             recent_backups=old.recent_backups,
+            # The restored disks are older than their markers and later backups on purpose.
+            captures=Captures(old.permit_epoch) if state.level >= ROLLBACKS_LEVEL else UNSET,
             recovery=old.recovery and replace(old.recovery, verification=UNSET),
             root_location=replace(new.location, obsolete=obsolete, turn=old.location.turn + 1)
             if old.root_location

@@ -36,7 +36,7 @@ def put(state: ClusterState, command: c.Command, body: PutPool) -> RuleResult:
     state = without_lost_replicas(state, old, spec.includes, "spec.nodes")
     ceph_key = body.ceph_key or old.ceph_key
     changed = replace(old, spec=spec, revision=old.revision + 1, ceph_key=ceph_key)
-    return _put(state, _with_reports_of(changed, spec.includes)), spec.name
+    return _put(state, with_reports_of(changed, spec.includes)), spec.name
 
 
 def drop(state: ClusterState, command: c.Command, body: DropPool) -> RuleResult:
@@ -73,6 +73,8 @@ def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleRes
         raise Refused(Code.CONFLICT, f"pool {body.name} was changed concurrently")
     if node in pool.verified and pool.reports[node].token != body.report.token:
         raise Refused(Code.CONFLICT, f"node {node} already has a token in pool {body.name}")
+    if body.report.is_empty and node not in pool.verified:  # The report predates an acceptance.
+        raise Refused(Code.CONFLICT, f"pool {body.name} was changed concurrently")
     reports, verified = pool.reports | {node: body.report}, set(pool.verified)
     if body.report.token and not (pool.spec.shared and verified):
         verified.add(node)
@@ -89,7 +91,7 @@ def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleRes
 def without_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state without the reports of a removed node."""
     for pool in tuple(state.pools.values()):
-        state = _put(state, _with_reports_of(pool, lambda other: other != node))
+        state = _put(state, with_reports_of(pool, lambda other: other != node))
     return state
 
 
@@ -133,7 +135,8 @@ def _check_change(state: ClusterState, old: PoolSpec, new: PoolSpec) -> None:
             )
 
 
-def _with_reports_of(pool: PoolRecord, is_kept: Callable[[str], bool]) -> PoolRecord:
+def with_reports_of(pool: PoolRecord, is_kept: Callable[[str], bool]) -> PoolRecord:
+    """Return the pool without the reports of the other nodes, which must be verified again."""
     reports = {node: found for node, found in pool.reports.items() if is_kept(node)}
     return replace(pool, reports=reports, verified=tuple(filter(is_kept, pool.verified)))
 

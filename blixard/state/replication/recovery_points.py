@@ -18,6 +18,7 @@ from blixard.state.replication.last_copies import disks_at_risk_reason, is_being
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.lost_disks import lost_disks
+from blixard.state.vm.rollbacks import rolled_back_disks
 from blixard.state.vm.verification import is_verifying
 
 
@@ -44,6 +45,8 @@ def _disks_point(state: ClusterState, vm: VmRecord, now_ms: int) -> RecoveryPoin
     at_ms = unreachable_since(state, vm.node) or now_ms
     if vm.recovering and vm.recovery is not UNSET:
         at_ms = vm.recovery.copy_at_ms
+    elif vm.rollback and rolled_back_disks(vm):
+        at_ms = vm.rollback.data_at_ms or vm.created_at_ms
     verdict, risk = PointVerdict.UNCHECKED, disks_at_risk_reason(state, vm)
     if known_damage(vm):
         verdict = PointVerdict.DAMAGED

@@ -21,6 +21,7 @@ from blixard.state.vm import permits
 from blixard.state.vm.firmware_state import (
     firmware_losses,
 )
+from blixard.state.vm.rollbacks import rolled_back_disks
 from blixard.state.vm.verification import corrupt_disks
 
 
@@ -47,11 +48,11 @@ def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
 
     A detached volume no longer counts, and neither do the disks that a failover is replacing.
     """
-    if (vm.disk_damage is UNSET and vm.firmware_state is UNSET) or vm.recovering:
+    if not (vm.disk_damage or vm.firmware_state or vm.rollback) or vm.recovering:
         return corrupt_disks(vm)
     attached = {"", *(disk.volume for disk in vm.spec.disks)}
     structural = (damage for damage in vm.disk_damage or () if damage.volume in attached)
-    return (*structural, *corrupt_disks(vm), *firmware_losses(vm))
+    return (*structural, *rolled_back_disks(vm), *corrupt_disks(vm), *firmware_losses(vm))
 
 
 def describe_damage(disks: Iterable[DiskDamageRecord]) -> str:

@@ -27,7 +27,7 @@ from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, access_blocker, root_disk, volume_disk
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import clones, firmware_state, generation_id, permits
+from blixard.state.vm import clones, firmware_state, generation_id, permits, rollbacks
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 
 _MAY_LACK_DISK = frozenset({VmState.CREATING, VmState.FAILED})
@@ -200,6 +200,7 @@ def _without_loss(state: ClusterState, vm: VmRecord, volume: str) -> VmRecord:
     new = _awaiting_definition(state, generation_id.renewed(state, vm))
     _require_no_replica(vm, "disk")
     remaining = tuple(damage for damage in vm.disk_damage or () if damage.volume != volume)
+    new = rollbacks.without_disks(new, [] if volume else [vm.uuid], [volume])
     return replace(new, disk_damage=remaining or UNSET)
 
 

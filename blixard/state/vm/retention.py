@@ -168,7 +168,7 @@ def with_known_damage(state: ClusterState, retained: VmRecord, vm: VmRecord) -> 
     if vm.recovery and verdict:
         recovery = replace(vm.recovery, verification=verdict, detached_volumes=UNSET)
         retained = replace(retained, recovery=recovery)
-    return replace(retained, disk_damage=vm.disk_damage)
+    return replace(retained, disk_damage=vm.disk_damage, rollback=vm.rollback)
 
 
 def purge(state: ClusterState, command: c.Command, body: PurgeDeletedVm) -> RuleResult:

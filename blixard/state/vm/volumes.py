@@ -21,7 +21,7 @@ from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, after_new_request
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import deletion_protection, permits, volume_moves
+from blixard.state.vm import deletion_protection, permits, rollbacks, volume_moves
 from blixard.state.vm.detached_volumes import without_reattached
 from blixard.state.vm.noted_requests import DELETION, volume_differences, with_requests
 
@@ -164,6 +164,10 @@ def attach_volumes(
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
             state = _put(state, _with_size(volume, disk.size_mib))
+    # A volume may have left its marker behind on another node while the volume was detached.
+    attached = {disk.volume for disk in old.spec.disks} if old else set()
+    added = {disk.volume for disk in new.spec.disks} - attached
+    new = rollbacks.without_disks(new, {state.volumes[name].uuid for name in added}, ())
     return state, _with_detaching(old, without_reattached(new))
 
 

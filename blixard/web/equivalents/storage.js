@@ -210,6 +210,10 @@ export const STORAGE_MAPPINGS = {
     task: task("Adopt", spec.name, "orphaned_disk", { pool, uuid, ...nonEmpty({ ...spec, secure_boot }) }),
     commands: [command("pool adopt", [pool, uuid], nonEmpty({ ...spec, "secure-boot": secure_boot }))],
   }),
+  "PoolService/AcceptEmptyPool": ({ name, node }) => ({
+    task: task("Accept the empty storage of the pool", name, "pool_accept_empty", { name, ...nonEmpty({ node }) }),
+    commands: [command("pool accept-empty", [name], nonEmpty({ node, yes: true }))],
+  }),
   "PoolService/DeletePool": ({ name }) => ({
     task: task("Delete the pool", name, "pool", { name, state: "absent" }),
     commands: [command("pool delete", [name], { yes: true })],

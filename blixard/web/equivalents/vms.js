@@ -136,17 +136,17 @@ export const VM_MAPPINGS = {
     };
   },
 
-  "VmService/RecoverVm": ({ name, from_node, node, old_disk, host_is_off, force }) => ({
-    task: task("Fail over", name, "vm_recover", {
+  "VmService/RecoverVm": ({ name, from_node, node, old_disk, keep_disks, host_is_off, force }) => ({
+    task: task(keep_disks ? "Keep the older disks of" : "Fail over", name, "vm_recover", {
       name,
       from_node,
-      ...nonEmpty({ node, old_disk, host_is_off, force }),
+      ...nonEmpty({ node, old_disk, keep_disks, host_is_off, force }),
     }),
     commands: [
       bulkCommand(
         "vm recover",
         name,
-        nonEmpty({ from: from_node, node, "old-disk": old_disk, "host-is-off": host_is_off, force }),
+        nonEmpty({ from: from_node, node, "old-disk": old_disk, "keep-disks": keep_disks, "host-is-off": host_is_off, force }),
       ),
     ],
   }),

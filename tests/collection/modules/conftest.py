@@ -80,6 +80,7 @@ _MODULES: dict[str, Task] = {
     "deleted_vm": _deleted_vms.ensure,
     "recovery_point_info": lambda client, params, _check: _recovery_points.info(client, params),
     "vm_live_copy": _live_copy.ensure,
+    "pool_accept_empty": _lost_disks.accept_empty_pool,
     "vm_recreate_disk": _lost_disks.recreate,
     "unused_data": _unused_data.apply,
     "unused_data_info": lambda client, params, _check: _unused_data.info(client, params),

@@ -133,6 +133,7 @@ RESOURCES = Table(
     calls="""
         ImportVm AdoptVm AdoptDisk DiscardForeignDomain AddToTrash RestoreFromTrash PurgeTrash
         AdoptUnusedData DeleteUnusedData
+        AcceptEmptyPool
         DeleteVmImage DeletePool DeleteNetwork DeleteSecurityGroup DeleteDeviceClass
         VerifyVmBackups DrillVmBackup DeleteVmBackups InitVmBackupStore SetBackupSchedule
         PruneBackupSchedule DeleteBackupSchedule CreateToken RevokeToken CreateEnrolment

@@ -76,7 +76,7 @@ FIELDS_OF_LEVEL_21 = {
     r.DeleteVmBackupsRequest: {"data_lost", "release"},
     r.DeleteOldDiskRequest: {"data_lost"},
     r.RestoreVmRequest: {"keep_volumes", "live"},
-    r.RecoverVmRequest: {"old_disk"},
+    r.RecoverVmRequest: {"old_disk", "keep_disks"},
     r.SetNotificationTargetRequest: {"routing_key"},
     r.JoinClusterRequest: {"renew"},
     r.SetMemberRoleRequest: {"dry_run"},

@@ -41,6 +41,7 @@ from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
 from blixard.model.replicated.notifications import ReportDelivery
 from blixard.model.replicated.records import TokenRecord
+from blixard.model.replicated.rollbacks import Rollback
 from blixard.model.replicated.state_check import StateDigest
 from blixard.model.requests import LoopStall
 from blixard.model.requests.problem import FailedCheck, StoreCondition
@@ -144,6 +145,17 @@ def damage_image(world: World) -> None:
 
 def lose_root_disk(world: World) -> None:
     world.change_vm(disk_damage=(DiskDamageRecord("", MISSING),))
+
+
+def roll_back(backup_at_ms: int) -> Callable[[World], None]:
+    return lambda world: world.change_vm(rollback=Rollback(("",), 1, 2, backup_at_ms))
+
+
+def recreate_export(world: World) -> None:
+    world.add_pool()
+    pool = world.state.pools["nas"]
+    reports = {n: replace(old, problem="gone", is_empty=True) for n, old in pool.reports.items()}
+    world.put("pools", "nas", replace(pool, reports=reports))
 
 
 def misplace_guest(world: World) -> None:
@@ -350,6 +362,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_device_unavailable", "vm/cad", "vm update cad --device=", [unplug_device]),
     ("network_unavailable", "network/lan", "update lan --node n1 --node n3", [lose_bridge]),
     ("pool_unavailable", "pool/nas", "mount", [lambda world: world.add_pool(problem="gone")]),
+    ("pool_empty", "pool/nas", "'blixard pool accept-empty nas'", [recreate_export]),
     ("pool_unsafe_for_ha", "pool/nas", "vers=4.2", [lambda world: world.add_pool(NFS3)]),
     ("pool_degraded", "pool/nas", "ceph health", [lambda world: world.add_pool(warning="full")]),
     ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),
@@ -390,6 +403,9 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_disk_lost", "vm/web", "--keep-volumes",
      [lose_root_disk, NO_REPLICA, add_unreplicated_volume]),
     ("vm_disk_lost", "vm/web", "n2 has a domain", [lose_root_disk, misplace_guest]),
+    ("vm_rolled_back", "vm/web", "'blixard vm recover web'", [roll_back(0)]),
+    ("vm_rolled_back", "vm/web", "restore web --replace'", [roll_back(1 << 60)]),
+    ("vm_rolled_back", "vm/web", "bring back n2", [roll_back(0), lose("n2")]),
     ("live_copy_stalled", "vm/web", "cancel-copy web --dry-run",
      [vm(live_copy=LiveCopy("c", LiveCopyStatus(error="the store is away")))]),
     ("guest_on_wrong_node", "vm/web", "vm start web", [on_pool, misplace_guest]),

@@ -80,7 +80,7 @@ _OMITTED = {
     "PruneBackupSchedule SetOffsiteCopy",
     "concerns one record that the site lacks": "UndeleteVm PurgeDeletedVm CancelLiveCopy GetVolume "
     "RecreateVmDisk DeleteVmSnapshot RevertVmSnapshot WaitVmSnapshot GetOperation FollowOperation "
-    "RebuildVm "
+    "RebuildVm AcceptEmptyPool "
     "SetNodeBmc SetNotificationTarget DeleteNotificationTarget DeleteDeviceClass GetDeviceClass",
 }
 """The methods that have no request, by the reason."""

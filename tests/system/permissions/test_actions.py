@@ -174,7 +174,7 @@ WITHOUT_ALTERNATIVE = {
     *("VmService/RecreateVmDisk", "VmService/CancelLiveCopy", "PoolService/AdoptDisk"),
     *("UnusedDataService/AdoptUnusedData", "UnusedDataService/DeleteUnusedData"),
     *("TrashService/AddToTrash", "TrashService/RestoreFromTrash", "TrashService/PurgeTrash"),
-    *("PoolService/SetPool", "PoolService/DeletePool"),
+    *("PoolService/SetPool", "PoolService/DeletePool", "PoolService/AcceptEmptyPool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     *(f"NotificationService/{verb}NotificationTarget" for verb in ("Set", "Delete")),
     "NotificationService/SendTestNotification",

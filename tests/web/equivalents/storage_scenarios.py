@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import shutil
 from functools import partial
 from http.server import HTTPServer, SimpleHTTPRequestHandler
 from pathlib import Path
@@ -329,6 +330,39 @@ def unused_data(cluster: WebCluster, _directory: Path) -> Rounds:
         case("unused.delete", useless, "Delete", {}, {f"orphan/{useless}": None}),
     ]
     client.delete_volume("rescued")
+
+
+@scenario("vm.keep-disks pool.accept-empty")
+def replaced_storage(cluster: WebCluster, directory: Path) -> Rounds:
+    client, drive = cluster.client, directory.parent / "drive"
+    drive.mkdir(exist_ok=True)
+    client.set_pool(PoolSpec(name="drive", path=str(drive), plain_directory=True, nodes=("n1",)))
+    client.create_volume("gone", 8, pool="drive")
+    wait_until(lambda: client.volume("gone").seen_mib, "the volume exists")
+    shutil.rmtree(next(drive.glob(f"*/volumes/{client.volume('gone').uuid}*")).parent.parent)
+    client.init_vm_backup_store("nas")
+    client.create_vm(VmSpec(name="db", image="base"), on_node="n1")
+    client.wait_vm("db", [WaitCondition.DEFINED])
+    client.backup_vm("db", store="nas")
+    Layout(cluster.data_dir("n1")).capture_marker(f"vm-{client.vm('db').uuid}").unlink()
+    client.start_vm("db")
+    wait_until(lambda: client.vm("db").status.state.value == "failed", "the start has failed")
+    wait_until(lambda: client.pool("drive").nodes[0].empty, "the drive is empty")
+    accept = [("Actions for drive", "Accept the empty drive on n1")]
+    yield [
+        Case("vm.keep-disks", "/vms/db", ["Keep the older"], {"confirmation": "db"}, {}),
+        Case(
+            "pool.accept-empty",
+            "/pools",
+            accept,
+            {"confirmation": "drive"},
+            {"volume/gone": {"lost": True}},
+        ),
+    ]
+    assert not client.vm("db").status.rolled_back
+    client.delete_volume("gone")
+    wait_until(lambda: not client.pool("drive").disks, "the pool is empty")
+    client.delete_pool("drive")
 
 
 @scenario("trash.change")

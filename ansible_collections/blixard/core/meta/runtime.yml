@@ -46,6 +46,7 @@ action_groups:
     - blixard_policy
     - blixard_policy_info
     - blixard_pool
+    - blixard_pool_accept_empty
     - blixard_pool_info
     - blixard_quota
     - blixard_quota_info
@@ -163,6 +164,8 @@ plugin_routing:
       redirect: blixard.core.blixard_policy_info
     pool:
       redirect: blixard.core.blixard_pool
+    pool_accept_empty:
+      redirect: blixard.core.blixard_pool_accept_empty
     pool_info:
       redirect: blixard.core.blixard_pool_info
     quota:
@@ -304,6 +307,8 @@ plugin_routing:
       redirect: blixard.core.blixard_policy_info
     pool:
       redirect: blixard.core.blixard_pool
+    pool_accept_empty:
+      redirect: blixard.core.blixard_pool_accept_empty
     pool_info:
       redirect: blixard.core.blixard_pool_info
     quota:

@@ -7,6 +7,7 @@
     entries/*.log         the Raft log; ``entries`` can link to another disk (see `relocation`)
     states/*.snapshot     the snapshots
     incoming/             snapshots being received from the leader
+    log-lost              exists if the log lacks entries that this member has acknowledged
 
 Before Blixard used Raft, its single-node engine wrote ``log/*.log`` and ``snapshots/*.snapshot``.
 After the upgrade to Raft, ``log`` contains only a guard file. The single-node engine expects
@@ -29,6 +30,7 @@ IDENTITY = "identity"
 ENTRIES = "entries"
 STATES = "states"
 INCOMING = "incoming"
+LOG_LOST = "log-lost"
 OLD_LOG = "log"
 OLD_SNAPSHOTS = "snapshots"
 

@@ -93,6 +93,8 @@ const TABLE = [
     async (pool, uuid, name) => openDialog((await import("../pools/orphans.js")).AdoptDialog, { pool, initial: { uuid, name } })],
   ["unused list --node @", "Unused data", "UnusedDataService/ListUnusedData",
     async (node) => openDialog((await import("../hosts/unused-data.js")).UnusedDataDialog, { node })],
+  ["pool accept-empty @(?: --node @)?", "Accept the empty storage", "PoolService/AcceptEmptyPool",
+    async (name, node) => openDialog((await import("../pools/dialogs.js")).AcceptEmptyDialog, { name, node })],
   ["trash add @ --node @", "Move to trash", "TrashService/AddToTrash",
     async (id, node) => openDialog((await import("../hosts/trash.js")).TrashDialog,
       { action: "add", entry: existing((await call("TrashService/ListTrash", { node })).entries.find((entry) => entry.id === id)) })],

@@ -11,6 +11,7 @@ import { CephFields, cephSettings, initialCephValues } from "./ceph-fields.js";
 /** @typedef {Schema<"PoolSpec">} Spec */
 
 export const SET = "PoolService/SetPool";
+export const ACCEPT_EMPTY = "PoolService/AcceptEmptyPool";
 export const DELETE = "PoolService/DeletePool";
 
 /** @type {Spec} */
@@ -106,4 +107,18 @@ export function PoolDialog({ base, onClose }) {
 export function DeleteDialog({ name, onClose }) {
   return html`<${ChangeDialog} kind="pool.delete" title=${`Delete ${name}`} confirm="Delete" danger dryRun
     method=${DELETE} request=${{ name }} success=${`Deleted the pool ${name}`} onClose=${onClose} />`;
+}
+
+/** @param {{name: string, node?: string, onClose: () => void}} props `node` is empty for a shared pool. */
+export function AcceptEmptyDialog({ name, node = "", onClose }) {
+  const title = node ? `Accept the empty drive of ${name} on ${node}` : `Accept the empty export of ${name}`;
+  const losses = (/** @type {Schema<"AcceptEmptyPoolReply">} */ { vms, volumes }) =>
+    html`<${PlanList} items=${[
+      ...vms.map((vm) => ({ text: `VM ${vm} loses a disk` })),
+      ...volumes.map((volume) => ({ text: `Volume ${volume} is lost` })),
+    ]} />`;
+  return html`<${ChangeDialog} kind="pool.accept-empty" title=${title} confirm="Accept" danger dryRun
+    method=${ACCEPT_EMPTY} request=${{ name, node }} typeToConfirm=${name} plan=${losses}
+    summary="The disks that were in the pool are recorded as lost. No file is deleted."
+    success=${`Accepted the empty storage of ${name}`} onClose=${onClose} />`;
 }

@@ -4,7 +4,7 @@ import { Badge, Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } fro
 import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
-import { DELETE, DeleteDialog, PoolDialog, SET } from "./dialogs.js";
+import { ACCEPT_EMPTY, AcceptEmptyDialog, DELETE, DeleteDialog, PoolDialog, SET } from "./dialogs.js";
 import { ADOPT, AdoptDialog } from "./orphans.js";
 
 /** @typedef {Schema<"Pool">} Pool */
@@ -38,6 +38,22 @@ function describeKind({ driver, shared }) {
   return shared ? "Shared" : "Local";
 }
 
+/**
+ * Returns a menu item for each replaced drive, or one item for a recreated export.
+ * @param {Schema<"PoolSpec">} spec
+ * @param {Schema<"PoolNode">[]} hosts
+ */
+function acceptItems({ name = "", shared }, hosts) {
+  const nodes = new Set(hosts.filter(({ empty }) => empty).map(({ node }) => (shared ? "" : node)));
+  return [...nodes].map((node) => ({
+    label: node ? `Accept the empty drive on ${node}` : "Accept the empty export",
+    icon: "restore",
+    needs: ACCEPT_EMPTY,
+    danger: true,
+    onSelect: () => openDialog(AcceptEmptyDialog, { name, node }),
+  }));
+}
+
 /** @type {Column<Pool>[]} */
 const COLUMNS = [
   { id: "name", label: "Pool", sort: ({ spec }) => spec.name, cell: ({ spec }) => html`<strong>${spec.name}</strong>` },
@@ -51,7 +67,7 @@ const COLUMNS = [
     label: "Actions",
     hideLabel: true,
     align: "end",
-    cell: ({ spec, revision }) =>
+    cell: ({ spec, revision, nodes }) =>
       html`<${Menu} iconOnly label=${`Actions for ${spec.name}`} items=${[
         {
           label: "Edit",
@@ -65,6 +81,7 @@ const COLUMNS = [
           needs: ADOPT,
           onSelect: () => openDialog(AdoptDialog, { pool: spec.name ?? "" }),
         },
+        ...acceptItems(spec, nodes),
         {
           label: "Delete",
           icon: "delete",

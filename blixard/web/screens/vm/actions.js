@@ -4,7 +4,7 @@ import { href } from "../../app/router.js";
 import { openDialog } from "../../components/index.js";
 import { snapshot } from "../../store/cluster.js";
 import { CloneDialog, DeleteDialog, FailoverDialog, MigrateDialog, RenameDialog } from "./dialogs.js";
-import { RecreateDiskDialog, RecreateFirmwareDialog, RestoreFirmwareDialog } from "./lost-disks.js";
+import { KeepDisksDialog, RecreateDiskDialog, RecreateFirmwareDialog, RestoreFirmwareDialog } from "./lost-disks.js";
 import { PauseDialog, RestartDialog, ResumeDialog, StartDialog, StopDialog } from "./power-dialogs.js";
 import { RebuildDialog } from "./rebuild.js";
 
@@ -54,6 +54,7 @@ export function actionsOf(vm) {
     failover: canFailOver(vm) && opens("Fail over", "replica", "VmService/RecoverVm", FailoverDialog),
     restore: links("Restore a backup", "restore", "VmService/RestoreVm", href("vms", name, "backups")),
     recreate: opens("Recreate disk", "volume", "VmService/RecreateVmDisk", RecreateDiskDialog, true),
+    keepDisks: opens("Keep the older disks", "volume", "VmService/RecoverVm", KeepDisksDialog, true),
     restoreFirmware: opens("Restore firmware state", "restore", "VmService/RestoreVmDisk", RestoreFirmwareDialog),
     recreateFirmware: opens(
       "Recreate firmware state",

@@ -154,8 +154,13 @@ function changesIn({ status }, states, finding) {
  * @param {Schema<"Vm">} vm
  * @returns {Finding}
  */
-function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes, lost_firmware_state } }) {
+function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes, lost_firmware_state, rolled_back } }) {
   if (!root_disk_lost && !lost_volumes.length) {
+    if (rolled_back) {
+      const text = paragraph(disk_damage, "The VM is not started, backed up or replicated until you choose a copy.");
+      const title = "A replica or a backup has newer data";
+      return { tone: "danger", title, text, remedies: ["failover", "restore", "keepDisks"] };
+    }
     if (lost_firmware_state?.length) {
       const text = paragraph(disk_damage, "The VM is not started, backed up or replicated until the file is replaced.");
       return {

@@ -20,6 +20,14 @@ export function RecreateDiskDialog({ vm: { name }, onClose }) {
 }
 
 /** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
+export function KeepDisksDialog({ vm: { name }, onClose }) {
+  return html`<${ChangeDialog} kind="vm.keep-disks" title=${`Keep the older disks of ${name}`} confirm="Keep" danger dryRun
+    method="VmService/RecoverVm" request=${{ name, keep_disks: true }} typeToConfirm=${name}
+    summary="The newer data is given up. The replicas are overwritten, and new backups rank above the existing backups."
+    success=${`${name} keeps its older disks`} onClose=${onClose} />`;
+}
+
+/** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
 export function RecreateFirmwareDialog({ vm: { name }, onClose }) {
   return html`<${ChangeDialog} kind="vm.recreate-firmware" title=${`Give ${name} a blank firmware state`} confirm="Recreate" danger dryRun
     method="VmService/RecreateVmDisk" request=${{ name, firmware_state: true }} typeToConfirm=${name}

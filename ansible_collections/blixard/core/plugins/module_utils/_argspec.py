@@ -116,6 +116,7 @@ OFFSITE_COPY = _spec("blixard_offsite_copy")
 POLICY = _spec("blixard_policy", required_if=[("state", "present", ("text",))])
 POLICY_INFO = _spec("blixard_policy_info")
 POOL = _spec("blixard_pool", no_log={"ceph_key": True})
+POOL_ACCEPT_EMPTY = _spec("blixard_pool_accept_empty")
 POOL_INFO = _spec("blixard_pool_info")
 QUOTA = _spec("blixard_quota")
 QUOTA_INFO = _spec("blixard_quota_info")
@@ -148,7 +149,7 @@ VM_MIGRATE = _spec("blixard_vm_migrate")
 VM_RECOVER = _spec(
     "blixard_vm_recover",
     mutually_exclusive=[("name", "all"), ("old_disk", "all")],
-    required_one_of=[("name", "all"), ("from_node", "old_disk")],
+    required_one_of=[("name", "all"), ("from_node", "old_disk", "keep_disks")],
 )
 VM_SNAPSHOT = _spec(
     "blixard_vm_snapshot",

@@ -18,7 +18,7 @@ DOCTOR_CHECKS = frozenset(
 """The checks of the installed software and drivers. The other checks vary with the load, or are components."""
 NODE_KINDS = frozenset(
     "state_diverged node_unreachable node_unhealthy node_not_ready clock_skew node_disk_low node_below_baseline "
-    "vm_nic_disconnected vm_device_unavailable vm_disk_lost volume_lost".split()
+    "vm_nic_disconnected vm_device_unavailable vm_disk_lost vm_rolled_back volume_lost".split()
 )
 """The kinds of problems that count if they are on the node."""
 PATH_KINDS = frozenset(["link_down", "link_drops_large_packets", "network_path_down", "relay_unreachable"])

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Recreates lost disks, and lists and adopts orphaned disks."""
+"""Recreates lost disks, accepts empty pools, and lists and adopts orphaned disks."""
 
 from __future__ import annotations
 
@@ -24,6 +24,16 @@ def recreate(client: Client, params: dict, check_mode: bool) -> dict:
     before, after = ("lost", "blank") if reply["changed"] else ("present", "present")
     result = dict(change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"])
     return _with_defined_vm(client, params, result, check_mode)
+
+
+def accept_empty_pool(client: Client, params: dict, check_mode: bool) -> dict:
+    """Accept the storage of a pool if it is empty, and return the task result."""
+    request = {"name": params["name"], "node": params["node"] or "", "dry_run": check_mode}
+    reply = client.call("PoolService/AcceptEmptyPool", request)
+    losses = {"vms": reply["vms"], "volumes": reply["volumes"]}
+    after = {"storage": "accepted"}
+    before, after = ({"storage": "empty"}, dict(after, lost=losses)) if reply["changed"] else (after, after)
+    return dict(change_result(f"pool {params['name']}", before, after, check_mode), pool=reply["pool"], **losses)
 
 
 def orphans(client: Client, params: dict) -> dict:

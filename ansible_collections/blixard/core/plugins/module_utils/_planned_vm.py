@@ -36,6 +36,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "lost_volumes": [],
             "lost_firmware_state": [],
             "unexamined": False,
+            "rolled_back": False,
             "backup": {"last": None, "scheduled": False, "schedules": []},
             "streaming": False,
             "live_copy": None,

@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from ansible_collections.blixard.core.plugins.module_utils._change import diff
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
@@ -21,6 +21,8 @@ def ensure(client, params, check_mode):
 
     :raises ApiError: with the result so far in `partial` once a VM has its new node.
     """
+    if params["keep_disks"]:
+        return _keep_disks(client, params, check_mode)
     if params["old_disk"] == "":
         raise ApiError("invalid_argument", "the ID of the old disk is empty", field="old_disk")
     if params["from_node"] is None and not params["old_disk"]:
@@ -35,6 +37,15 @@ def ensure(client, params, check_mode):
     except ApiError as error:
         raise error.with_partial(result)
     return result
+
+
+def _keep_disks(client, params, check_mode):
+    for option in ("all", "from_node", "node", "old_disk", "host_is_off"):
+        if params[option]:
+            raise ApiError("invalid_argument", "cannot be combined with keep_disks", field=option)
+    reply = client.call("VmService/RecoverVm", {"name": params["name"], "keep_disks": True, "dry_run": check_mode})
+    before, after = {"rolled_back": reply["changed"]}, {"rolled_back": False}
+    return dict(change_result("vm " + params["name"], before, after, check_mode), vm=reply["vm"], recovery=None)
 
 
 def _recover_all(client, params, check_mode):

@@ -177,6 +177,10 @@ pool:
           description:
             - Whether the mount is V(safe), V(unsafe) or V(unverified) for automatic failover. V(none) in a local pool.
           type: str
+        empty:
+          description: Whether the path is mounted and lacks the pool's files. See M(blixard.core.blixard_pool_accept_empty).
+          type: bool
+          version_added: "0.19.0"
         fencing_reason:
           description: The cause and the remedy, if the mount is unsafe or unverified.
           type: str

@@ -604,6 +604,7 @@ vm:
       lost_volumes: []
       lost_firmware_state: []
       unexamined: false
+      rolled_back: false
       devices: []
       backup: {last: null, scheduled: true, schedules: [nightly]}
       streaming: false

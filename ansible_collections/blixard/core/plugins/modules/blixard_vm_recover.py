@@ -31,7 +31,7 @@ options:
   from_node:
     description:
       - The failed node. A VM that is on another node is not changed, so the task is idempotent.
-      - Required unless O(old_disk) is set.
+      - Required unless O(old_disk) or O(keep_disks) is set.
     type: str
   old_disk:
     description:
@@ -40,6 +40,13 @@ options:
       - Nothing changes if the VM's last failover was the return to this disk.
     type: str
     version_added: "0.17.0"
+  keep_disks:
+    description:
+      - Do not fail over. Keep the disks of the VM O(name) although they have gone back in time, and give up the newer
+        data. The replicas are overwritten, and new backups rank above the existing backups.
+      - Nothing changes unless the VM has C(status.rolled_back). The task does not start the VM.
+    type: bool
+    version_added: "0.19.0"
   node:
     description: The node whose replica to use. The default is the node with the newest replica.
     type: str

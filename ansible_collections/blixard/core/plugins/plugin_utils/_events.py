@@ -44,7 +44,7 @@ def _ha_details(record: Json, name: str) -> Json | None:
     if method == "expire_lease":
         return {"type": "lease_expired", "node": name, "fenced_by": fields["fenced_by"]}
     vm = {"name": name, "tenant": record["tenant"]}
-    if method in ("recover_vm", "VmService/RecoverVm"):
+    if method in ("recover_vm", "VmService/RecoverVm") and "to" in fields:  # keep_disks moves no VM
         nodes = {"source": fields["from"], "target": fields["to"]}
         return {"type": "failover", **vm, **nodes, "automatic": "lease_expired" in fields}
     if method == "restart_crashed_vm":

@@ -1,0 +1,66 @@
+"""Compares the disks of a node's VMs with their newest backups, once after the daemon's start.
+
+If the only voter is rolled back, the state goes back with the disks. Only the stores can tell.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.backups.packs import CorruptDataError
+from blixard.backups.store_handle import OpenStore
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL
+from blixard.model.vm_backup import VmBackup
+from blixard.reconcile.backup.ports import BackupPorts
+
+_log = structlog.get_logger(__name__)
+
+
+def start_rollback_checks(
+    ports: BackupPorts, on_failure: Callable[[BaseException], None]
+) -> list[asyncio.Task[None]]:
+    """Start one task per store, so that a hung store delays no other. The caller cancels them."""
+    return [
+        spawn(_check_against_store(ports, store), name="rollback check", on_failure=on_failure)
+        for store in ports.stores.paths
+    ]
+
+
+async def _check_against_store(ports: BackupPorts, store: str) -> None:
+    """Record the VMs whose backups are newer than their disks. Each backup repeats the check."""
+    try:
+        state = ports.state()
+        # Opening a store claims it, which a recovered site must not do on its own.
+        if state.level < ROLLBACKS_LEVEL or len(state.voters()) > 1 or state.restore_pause:
+            return
+        if not (uuids := sorted(state.vms_by_node.get(ports.node, ()))):
+            return
+        await ports.read_index()
+        async with ports.stores.open_store(store) as handle:
+            backups = await handle.run(partial(_newest_backups, uuids=uuids))
+    except BlixardError as error:
+        _log.info("failed to compare the disks with a store", store=store, error=error.message)
+        return
+    except Exception:  # bad data in a store must not crash the daemon
+        _log.exception("unexpected error while comparing the disks with a store", store=store)
+        return
+    for backup in backups:
+        try:
+            await ports.captures().check(backup.uuid, backups=[backup])
+        except BlixardError as error:
+            _log.info("failed to compare disks with a backup", vm=backup.name, error=error.message)
+
+
+def _newest_backups(store: OpenStore, uuids: Sequence[str]) -> list[VmBackup]:
+    backups, newest = [], {label.uuid: label for label in store.directory.labels()}
+    for label in filter(None, map(newest.get, uuids)):
+        with suppress(CorruptDataError, FileNotFoundError):
+            backups.append(store.directory.read_head(label).backup)
+    return backups
