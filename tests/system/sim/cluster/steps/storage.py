@@ -144,6 +144,7 @@ def _keep(actor: Actor, uuid: str) -> Iterator[str]:
 
 def _accept(actor: Actor, node: str) -> Iterator[str]:
     pool = actor.state.pools.get(LOCAL_POOL)
-    if pool and node in pool.reports:
-        if not actor.admin.accept_empty_pool(LOCAL_POOL, node=node).changed:
-            yield f"{node} has not noticed the empty drive"
+    if pool is None or node not in pool.reports:
+        return
+    if not actor.admin.accept_empty_pool(LOCAL_POOL, node=node).changed:
+        yield f"{node} has not noticed the empty drive"
