@@ -81,7 +81,7 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
 
 
 def for_rollback(facts: Facts, vm: VmRecord) -> str:
-    """Return both choices for rolled-back disks. Only the one that loses less is a command line."""
+    """Return both choices for rolled-back disks. Only the safe choice is a quoted command."""
     assert vm.rollback, "the VM has rolled-back disks"
     if unreachable_since(facts.state, vm.node):
         return for_lost_host(facts, vm)
@@ -91,8 +91,8 @@ def for_rollback(facts: Facts, vm: VmRecord) -> str:
     else:
         newer = damaged_disks_advice(facts.state, replace(vm, standbys=UNSET))
     return (
-        f"to return to the newer copy, {newer}. To keep the older disks instead, and give up the "
-        f"newer data, an administrator runs blixard vm recover {vm.name} --keep-disks"
+        f"to return to the newer copy, {newer}. To give up the newer data instead, an "
+        "administrator can keep the older disks with vm recover --keep-disks"
     )
 
 
