@@ -6,6 +6,7 @@ If the only voter is rolled back, the state goes back with the disks. Only the s
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -13,6 +14,7 @@ from functools import partial
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
 from blixard.model.errors import BlixardError
@@ -51,16 +53,21 @@ async def _check_against_store(ports: BackupPorts, store: str) -> None:
     except Exception:  # bad data in a store must not crash the daemon
         _log.exception("unexpected error while comparing the disks with a store", store=store)
         return
-    for backup in backups:
+    for uuid, newest in backups.items():
         try:
-            await ports.captures().check(backup.uuid, backups=[backup])
+            await ports.captures().check(uuid, backups=newest)
         except BlixardError as error:
-            _log.info("failed to compare disks with a backup", vm=backup.name, error=error.message)
+            _log.info("failed to compare disks with a backup", uuid=uuid, error=error.message)
 
 
-def _newest_backups(store: OpenStore, uuids: Sequence[str]) -> list[VmBackup]:
-    backups, newest = [], {label.uuid: label for label in store.directory.labels()}
-    for label in filter(None, map(newest.get, uuids)):
-        with suppress(CorruptDataError, FileNotFoundError):
-            backups.append(store.directory.read_head(label).backup)
+def _newest_backups(store: OpenStore, uuids: Sequence[str]) -> dict[str, list[VmBackup]]:
+    """Return the last few backups of each VM, because IDs sort by time only to the second."""
+    labels = defaultdict[str, list[BackupLabel]](list)
+    for label in store.directory.labels():
+        labels[label.uuid].append(label)
+    backups = defaultdict[str, list[VmBackup]](list)
+    for uuid in uuids:
+        for label in labels[uuid][-2:]:
+            with suppress(CorruptDataError, FileNotFoundError):
+                backups[uuid].append(store.directory.read_head(label).backup)
     return backups
