@@ -434,6 +434,7 @@ MODULES = {
         'plain_directory': {'type': 'bool'},
         'quotas': {'type': 'dict'},
     },
+    'blixard_pool_accept_empty': {'name': {'type': 'str', 'required': True}, 'node': {'type': 'str'}},
     'blixard_pool_import': {
         'name': {'type': 'str', 'required': True},
         'node': {'type': 'str'},
@@ -778,6 +779,7 @@ MODULES = {
         'all': {'type': 'bool'},
         'from_node': {'type': 'str'},
         'old_disk': {'type': 'str'},
+        'keep_disks': {'type': 'bool'},
         'node': {'type': 'str'},
         'host_is_off': {'type': 'bool', 'default': False},
         'force': {'type': 'bool', 'default': False},
