@@ -13,7 +13,8 @@ Writing a backup proceeds as follows:
    that the new backup reuses.
 3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.
 4. `blixard.backups.chunks` skips chunks that are already stored, and writes the rest to new packs.
-5. The manifest is written last, so a backup appears only when it is complete.
+5. The manifest follows the packs, so a backup appears only when it is complete.
+6. `blixard.backups.hints` records the backup's packs, so that a restore needs no other pack.
 
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.
 `blixard.backups.cache` and `blixard.backups.references` keep jobs from reading old backups again.

@@ -9,12 +9,14 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 
-from blixard.backups import marks
+from blixard.backups import hints, marks
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.index import ChunkIndex
 from blixard.backups.index_repair import IndexRepair
+from blixard.backups.manifest import BackupLabel
 from blixard.backups.pack_reader import (
     TO_DAEMON,
     VERIFY_ONLY,
@@ -49,10 +51,16 @@ class ChunkStore:
     reused.
 
     :param lease: None for read-only use.
+    :param only_backup: the backup that a reader needs. Only the packs in that backup's hint are
+        scanned, until a chunk is missing from them.
     """
 
     def __init__(
-        self, directory: StoreDirectory, index: ChunkIndex, lease: Publisher | None
+        self,
+        directory: StoreDirectory,
+        index: ChunkIndex,
+        lease: Publisher | None,
+        only_backup: BackupLabel | None = None,
     ) -> None:
         self.directory, self.index, self._lease = directory, index, lease
         self.pack_sizes: dict[str, int] = {}
@@ -66,7 +74,9 @@ class ChunkStore:
         self._ignored_packs: set[str] = set()
         self._damaged_packs: set[str] = set()
         self._last_futile_rescan_at = -_RESCAN_SECONDS
-        self.rescan()
+        self.only_backup = only_backup
+        """None after all packs have been scanned."""
+        self._scan_further()
 
     def close(self) -> None:
         """End the job. Chunks that were not flushed may be lost."""
@@ -76,33 +86,65 @@ class ChunkStore:
 
     def rescan(self) -> None:
         """Rescan the packs and update the index."""
-        directory = self.directory
-        self._damaged_packs = marks.damaged_packs(directory)
-        marked = self._damaged_packs.union(*marks.retired_packs(directory).values())
+        marked = self._marked_packs()
         # A pack that another job adds during the listing may be in the index but not in the list,
         # and must not count as deleted.
         last_id = self.index.last_pack_id()
-        self.pack_sizes = directory.packs()
-        unindexed, gone = dict(self.pack_sizes), []
-        for id_, pack, size in self.index.packs():
-            if unindexed.get(pack) == size:
-                del unindexed[pack]
-            elif id_ <= last_id:
-                gone.append(pack)
-        if gone:
-            self.index.remove_packs(gone)
-        for pack, size in unindexed.items():
-            try:
-                self.index.add(pack, size, directory.read_pack_table(pack))
-            except FileNotFoundError:
-                del self.pack_sizes[pack]
-            except CorruptDataError:
-                marks.mark_pack_damaged(directory, pack)
-                marked.add(pack)
+        self.pack_sizes = self.directory.packs()
+        with self.index.taking_turn("", self.directory.heartbeat) as turn:
+            unindexed, gone = dict(self.pack_sizes), []
+            for id_, pack, size in self.index.packs():
+                if unindexed.get(pack) == size:
+                    del unindexed[pack]
+                elif id_ <= last_id:
+                    gone.append(pack)
+            if gone:
+                self.index.remove_packs(gone)
+            self.index.add_packs(unindexed, partial(self._read_table, marked), turn.note_progress)
         del unindexed  # a dictionary keeps its memory when its items are deleted
         self.intact_packs.clear()
         self.intact_packs.update(self.pack_sizes)
         self.intact_packs -= marked
+        self.only_backup = None
+
+    def scan_backup(self, label: BackupLabel) -> bool:
+        """Scan the packs that a backup's hint names, and return whether there are any."""
+        if not (sizes := hints.hinted_packs(self.directory, label)):
+            return False
+        marked = self._marked_packs()
+        self.pack_sizes |= sizes
+        with self.index.taking_turn(label.file_name, self.directory.heartbeat) as turn:
+            indexed = {pack: self.index.pack_size(pack) for pack in sizes}
+            unindexed = {pack: size for pack, size in sizes.items() if indexed[pack] != size}
+            if resized := [pack for pack in unindexed if indexed[pack] is not None]:
+                self.index.remove_packs(resized)
+            self.index.add_packs(unindexed, partial(self._read_table, marked), turn.note_progress)
+        self.intact_packs.update(pack for pack in sizes if pack in self.pack_sizes)
+        self.intact_packs -= marked
+        return True
+
+    def _scan_further(self) -> None:
+        """Scan more packs: those that the hint has gained, or else all."""
+        known_count = len(self.pack_sizes)
+        if self.only_backup is not None:
+            self.scan_backup(self.only_backup)
+        if len(self.pack_sizes) <= known_count:
+            self.rescan()
+
+    def _marked_packs(self) -> set[str]:
+        self._damaged_packs = marks.damaged_packs(self.directory)
+        return self._damaged_packs.union(*marks.retired_packs(self.directory).values())
+
+    def _read_table(self, marked: set[str], pack: str) -> list[PackEntry] | None:
+        """Return a pack's table. Forget a missing pack, and add a damaged pack to `marked`."""
+        try:
+            return self.directory.read_pack_table(pack)
+        except FileNotFoundError:
+            del self.pack_sizes[pack]
+        except CorruptDataError:
+            marks.mark_pack_damaged(self.directory, pack)
+            marked.add(pack)
+        return None
 
     def has_all_needed(self) -> bool:
         """Return whether the intact packs have all needed chunks, by the index and their tables."""
@@ -191,6 +233,10 @@ class ChunkStore:
         self._reused_packs -= lost
         return bool(lost)
 
+    def used_packs(self) -> Collection[str]:
+        """Return the packs that this writer has written, or in which `missing` found a chunk."""
+        return self._reused_packs
+
     def check_reused_packs_exist(self) -> None:
         """Raise FileNotFoundError if a reused or newly written pack was removed by hand."""
         for pack in self._reused_packs:
@@ -239,10 +285,10 @@ class ChunkStore:
         # This reader has no lease, so pruning may have moved the missing chunks to new packs.
         # Rescan to find those packs.
         while missing and self._lease is None and may_rescan:
-            self.rescan()
+            self._scan_further()
             wanted = list(missing)
             missing = yield from self._read_packs(self.pack_sizes, wanted, destination)
-            if len(missing) == len(wanted):
+            if len(missing) == len(wanted) and self.only_backup is None:
                 self._last_futile_rescan_at, may_rescan = time.monotonic(), False
         if missing and self._index_repair.rebuild_if_wrong(missing, self.pack_sizes):
             yield from self._read_packs(self.pack_sizes, list(missing), destination)

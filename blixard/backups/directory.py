@@ -5,12 +5,13 @@
     blixard-store.json       marks the directory as a store; holds its format, ID and key ID
     backups/NAME.UUID.ID     a manifest, written after all packs that it needs
     packs/ab/ab12...-000000  a pack
+    hints/, moves/           the packs of each backup; see `blixard.backups.hints`
     findings/                the results of checks; see `blixard.backups.findings`
     incarnations/            the claims of recovered clusters; see `blixard.backups.claims`
     work/                    leases, marks and scrub progress; a copy of the store may omit it
 
-A manifest describes one backup, and a pack holds chunks of backup data. Files outside `work` are
-immutable. Files whose names do not follow this layout are ignored.
+A manifest describes one backup, and a pack holds chunks of backup data. Files outside `work` and
+`hints` are immutable. Files whose names do not follow this layout are ignored.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ async def extract_backup(
     :raises CorruptDataError: if the backup is damaged.
     :raises BlixardError: if the store cannot be read, or the files cannot be written.
     """
-    manifest = await handle.run(lambda store: store.directory.read_manifest(label_of(backup)))
+    manifest = await handle.run(lambda store: store.open_backup(label_of(backup)))
     reader = await handle.run(open_reader)
     try:
         with ExitStack() as cleanup:

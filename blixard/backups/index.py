@@ -8,14 +8,17 @@ grow with the store. The index can be deleted without losing data.
 from __future__ import annotations
 
 import sqlite3
+import struct
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from blixard.backups.packs import DIGEST_BYTES, PackEntry
+from blixard.backups.sorting import RECORD, EntrySorter
+from blixard.backups.turns import Turn, taking_turn
 
 _SETTINGS = """
 PRAGMA journal_mode = WAL;
@@ -51,7 +54,12 @@ FROM offsets GROUP BY names
 """
 _PACKS_PER_REMOVED_MIN = 8
 _QUERY_BATCH = 512
+_INSERT_BATCH = 128
+"""Rows per statement. Each statement has to get the GIL back, which can take longer than a row."""
+_RECORDS = struct.Struct(">" + RECORD.format[1:] * _INSERT_BATCH)
 _BUSY_SECONDS = 100.0
+_inserting: list[Path | None] = []
+"""The index of each running insertion, whose rows belong to no pack yet."""
 _schema_lock = threading.Lock()
 """Lets one connection at a time set up an index.
 
@@ -70,6 +78,7 @@ class ChunkIndex:
     def __init__(self, path: Path | None, heartbeat: Callable[[], None]) -> None:
         self._path, self._db = path, connect(path, _SCHEMA)
         self._db.set_progress_handler(heartbeat, 1_000_000)
+        self._heartbeat = heartbeat
 
     def close(self) -> None:
         """Close the connection."""
@@ -120,6 +129,65 @@ class ChunkIndex:
                 rows = [(entry[0], row.lastrowid, *entry[1:]) for entry in entries]
                 self._db.executemany("INSERT OR IGNORE INTO pieces VALUES (?, ?, ?, ?, ?)", rows)
 
+    def taking_turn(self, work: str, heartbeat: Callable[[], None]) -> AbstractContextManager[Turn]:
+        """Wait while another job of this node adds the same packs, which `work` identifies."""
+        return taking_turn((self._path or self, work), heartbeat)
+
+    def add_packs(
+        self,
+        sizes: Mapping[str, int],
+        read_table: Callable[[str], Iterable[PackEntry] | None],
+        on_progress: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Add many packs, which other connections see only when all are complete.
+
+        Digests are random, so inserting each table separately would rewrite a page of the index for
+        each chunk. Inserting all entries in order writes each page once.
+
+        :param read_table: returns None for a pack to omit.
+        """
+        if not sizes:
+            return
+        with closing(EntrySorter(len(sizes))) as sorter:
+            packs: list[str] = []
+            for pack in sorted(sizes):  # the order in which a bucket reads ahead
+                if (entries := read_table(pack)) is not None:
+                    sorter.add(len(packs), entries)
+                    packs.append(pack)
+                on_progress()
+            _inserting.append(self._path)
+            try:
+                with self._db as db:
+                    ids = self._reserve_ids(len(packs))
+                    # The rows of an interrupted insertion are cleaned up like those of old packs.
+                    db.executemany("INSERT INTO removed VALUES (?)", zip(ids))
+                for records in sorter.partitions():
+                    self._insert_records(records, ids.start)
+                    self._heartbeat()
+                    on_progress()
+                with self._db as db:
+                    rows = ((id_, pack, sizes[pack]) for id_, pack in enumerate(packs, ids.start))
+                    db.executemany("INSERT OR IGNORE INTO packs VALUES (?, ?, ?)", rows)
+                    db.execute("DELETE FROM removed WHERE (SELECT 1 FROM packs WHERE id = pack)")
+            finally:
+                _inserting.remove(self._path)
+
+    def _reserve_ids(self, count: int) -> range:
+        """Return unused pack IDs. AUTOINCREMENT never assigns the ID of a deleted row again."""
+        first = self._db.execute("INSERT INTO packs VALUES (NULL, 'first', 0)").lastrowid
+        assert first is not None
+        self._db.execute("INSERT INTO packs VALUES (?, 'end', 0)", [first + count + 1])
+        self._db.execute("DELETE FROM packs WHERE id >= ?", [first])
+        return range(first, first + count)
+
+    def _insert_records(self, records: bytes, first_id: int) -> None:
+        insert, row = "INSERT OR IGNORE INTO pieces VALUES ", f"(?, ? + {first_id}, ?, ?, ?)"
+        end = len(records) - len(records) % _RECORDS.size
+        with self._db as db:  # short transactions let other jobs write in between
+            batches = _RECORDS.iter_unpack(records[:end])
+            db.executemany(insert + ", ".join([row] * _INSERT_BATCH), batches)
+            db.executemany(insert + row, RECORD.iter_unpack(records[end:]))
+
     def remove_packs(self, packs: Iterable[str]) -> None:
         """Remove packs that no longer exist from the index.
 
@@ -132,15 +200,17 @@ class ChunkIndex:
             db.executemany("DELETE FROM packs WHERE name = ?", names)
             counts = "SELECT (SELECT count(*) FROM removed), (SELECT count(*) FROM packs)"
             ((removed, remaining),) = db.execute(counts).fetchall()
-            if removed * _PACKS_PER_REMOVED_MIN < remaining:
+            if removed * _PACKS_PER_REMOVED_MIN < remaining or self._path in _inserting:
                 return
+            # An insertion that starts from now on gets higher IDs.
+            end_id = self._reserve_ids(0).start
             db.execute("DELETE FROM removed")
         for first_byte in range(256):  # short transactions let other jobs write in between
             with self._db:
                 self._db.execute(
                     "DELETE FROM pieces WHERE digest BETWEEN ? AND ? "
-                    "AND pack NOT IN (SELECT id FROM packs)",
-                    (bytes([first_byte]), bytes([first_byte]) + b"\xff" * DIGEST_BYTES),
+                    "AND pack < ? AND pack NOT IN (SELECT id FROM packs)",
+                    (bytes([first_byte]), bytes([first_byte]) + b"\xff" * DIGEST_BYTES, end_id),
                 )
 
     def locate(self, digests: bytes) -> dict[tuple[str, ...], list[int]]:

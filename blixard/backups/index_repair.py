@@ -31,8 +31,9 @@ class IndexRepair:
             return False
         _log.warning("rebuilding the corrupt index of a backup store", store=self._directory.name)
         index.reset()
-        for pack, size in pack_sizes.items():
-            index.add(pack, size, self._read_table(pack) or index.entries_before_reset(pack))
+        index.add_packs(
+            pack_sizes, lambda pack: self._read_table(pack) or index.entries_before_reset(pack)
+        )
         return True
 
     def _is_wrong(self, digests: set[bytes], packs: Collection[str]) -> bool:

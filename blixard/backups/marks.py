@@ -12,10 +12,14 @@ A mark is a file in the store's `work` directory. A new backup must not reuse a 
 
 - ``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. The mark lowers the
   backup's rank, but does not prevent a restore, which checks the chunks itself.
+
+- ``unpruned-TIME-TOKEN`` is an empty file that requests pruning. A node has deleted backups, and at
+  TIME (Unix milliseconds) has left the pruning to the node whose backups end last.
 """
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable
 from contextlib import suppress
@@ -28,6 +32,7 @@ from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_io.path import StorePath
 
 _RETIRED = re.compile(r"retired-([0-9a-f]{16})")
+_PRUNE_REQUEST = re.compile(r"unpruned-([0-9]{1,15})-[0-9a-f]{16}")
 _DAMAGED = "damaged-"
 _UNRESTORABLE = "unrestorable-"
 _BYTES_MAX = 64 << 20
@@ -119,6 +124,19 @@ def remove_retirement(directory: StoreDirectory, lease: Lease, token: str) -> No
     """Remove a retirement mark."""
     for kind in ("waiting", "retired"):
         lease.remove(directory.work / f"{kind}-{token}")
+
+
+def request_pruning(directory: StoreDirectory, now_ms: int) -> None:
+    """Record that the store has the chunks of deleted backups."""
+    files.ensure_directory(directory.work)
+    (directory.work / f"unpruned-{now_ms}-{os.urandom(8).hex()}").create(())
+    directory.work.sync()
+
+
+def prune_requests(directory: StoreDirectory) -> dict[str, int]:
+    """Return the time of each request for pruning, by the name of its mark."""
+    matches = map(_PRUNE_REQUEST.fullmatch, directory.work.list_names())
+    return {match[0]: int(match[1]) for match in matches if match is not None}
 
 
 def _backup_mark(directory: StoreDirectory, label: BackupLabel) -> StorePath:

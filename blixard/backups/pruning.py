@@ -14,22 +14,24 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
+from blixard.backups import hints, marks
 from blixard.backups import lease as leases
-from blixard.backups import marks
 from blixard.backups.cache import StoreCache
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.lease import Lease, LeasePurpose
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.references import References
+from blixard.backups.references import References, WalkResult
 
 NEEDED_PERCENT = 75
 """If less than this percentage of a pack is needed, its needed chunks move to a new pack."""
 _ROUND_BYTES = 1 << 30
 """Amount of data that is copied in one round, before the old packs are removed."""
+_FULL_ERRORS = {errno.ENOSPC, errno.EDQUOT}
 
 
 class PruneResult(NamedTuple):
@@ -47,6 +49,16 @@ class _UnreadableBackupError(Exception):
     """A backup is unreadable, so the chunks that it needs are unknown."""
 
 
+@contextmanager
+def _ignoring_full_store() -> Iterator[None]:
+    """Skip the upkeep of hints if there is no space for it, because freeing space matters more."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in _FULL_ERRORS:
+            raise
+
+
 class Pruner:
     """One pruning run. The caller must hold a PRUNE lease, and no other job may hold one."""
 
@@ -55,6 +67,8 @@ class Pruner:
         self._scanned_labels: set[BackupLabel] = set()
         self._references = References(chunks.directory, cache, chunks.read)
         self._removed_bytes = self._waiting_bytes = 0
+        self._replacements: dict[str, set[str]] = {}
+        """The packs that have the needed chunks of each pack that was copied in this round."""
         chunks.writer.reserve_bytes = 0
 
     def run(self) -> PruneResult:
@@ -62,33 +76,51 @@ class Pruner:
         blocker = ""
         try:
             writers = self._lease.other_leases(LeasePurpose.WRITE)
-            self._mark_needed_chunks()
+            # A request follows its deletions, so the listing of the backups reflects them.
+            requests = marks.prune_requests(self._directory)
+            labels = self._directory.labels()
+            # Rescan the packs after listing the backups. A backup's packs are written before its
+            # manifest, so the rescan finds the packs of every listed backup.
+            self._chunks.rescan()
+            self._mark_needed_chunks(labels)
             for packs in self._plan_rounds(writers):
                 self._retire(packs)
                 self._remove_retired()
+            for request in requests:
+                self._lease.remove(self._directory.work / request)
         except _UnreadableBackupError as unknown:
             blocker = (
                 f"cannot free space while backup {unknown} is unreadable, because the chunks that "
                 "it needs are unknown: delete the backup, or restore its files"
             )
         except OSError as error:
-            if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
+            if error.errno not in _FULL_ERRORS:
                 raise
             blocker = "the store is too full to repack partly used packs: delete more backups"
+        with _ignoring_full_store():
+            hints.remove_orphaned_hints(self._directory, self._lease)
+            hints.apply_moves(self._directory, self._lease, hints.move_tokens(self._directory))
         freed = max(0, self._removed_bytes - self._chunks.written_bytes)
         return PruneResult(freed, self._waiting_bytes, blocker)
 
-    def _mark_needed_chunks(self) -> None:
-        """Scan the backups that have not been scanned yet, and mark their chunks as needed."""
-        labels = set(self._directory.labels()) - self._scanned_labels
-        # Rescan the packs after listing the backups. A backup's packs are written before its
-        # manifest, so the rescan finds the packs of every listed backup.
-        self._chunks.rescan()
+    def _mark_new_backups(self) -> None:
+        """Mark the chunks of the backups that have appeared since the last listing."""
+        chunks, labels = self._chunks, set(self._directory.labels()) - self._scanned_labels
+        chunks.drop_damaged()
+        # Each round calls this method, so list all packs only if a hint is missing or incomplete.
+        if not all(map(chunks.scan_backup, labels)) or self._walk(labels).failed:
+            chunks.rescan()
+            self._mark_needed_chunks(labels - self._scanned_labels)
+
+    def _mark_needed_chunks(self, labels: Collection[BackupLabel]) -> None:
+        for label, error in self._walk(labels).failed.items():
+            raise _UnreadableBackupError(f"{label.id} of {label.name}") from error
+
+    def _walk(self, labels: Collection[BackupLabel]) -> WalkResult:
         with self._chunks.index.marking_needed() as mark:
             walked = self._references.walk(labels, mark)
-        for label, error in walked.failed.items():
-            raise _UnreadableBackupError(f"{label.id} of {label.name}") from error
         self._scanned_labels |= walked.complete
+        return walked
 
     def _plan_rounds(self, writers: Collection[str]) -> list[list[str]]:
         """Group the packs to remove into rounds, starting with packs that need no copying."""
@@ -141,10 +173,13 @@ class Pruner:
         waiting = (pack for token in retired.keys() - ready_tokens for pack in retired[token])
         self._waiting_bytes = sum(sizes.get(pack, 0) for pack in waiting)
         if ready_tokens:
-            self._mark_needed_chunks()
+            self._mark_new_backups()
         for token in ready_tokens:
+            self._replacements.clear()
             removable = [pack for pack in sorted(retired[token]) if self._copy_needed_chunks(pack)]
             self._chunks.flush()
+            with _ignoring_full_store():
+                hints.record_moves(directory, lease, self._replacements)
             for pack in removable:
                 lease.remove(directory.pack_path(pack))
                 lease.remove(marks.damage_path(directory, pack))
@@ -164,4 +199,7 @@ class Pruner:
             return chunks.has_all_needed()
         needed = chunks.index.filter_needed([entry.digest for entry in entries])
         # If a needed chunk is unreadable, the pack stays until a backup has stored the chunk again.
-        return chunks.repack(pack, [entry for entry in entries if entry.digest in needed])
+        if not chunks.repack(pack, [entry for entry in entries if entry.digest in needed]):
+            return False
+        self._replacements[pack] = chunks.packs_of(list(needed))
+        return True

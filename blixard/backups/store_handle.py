@@ -32,6 +32,7 @@ from blixard.backups.directory import MOUNT_ADVICE, StoreDirectory, initialise
 from blixard.backups.index import ChunkIndex
 from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
+from blixard.backups.manifest import BackupLabel, Manifest
 from blixard.backups.pack_writer import Publisher
 from blixard.backups.store_io.path import ReadOnlyError, StorePath
 from blixard.backups.store_io.protocol import DisconnectedError
@@ -98,6 +99,8 @@ class OpenStore:
         self.is_abandoned = False
         self.key_error: str | None = None
         """Why the key does not open the store; '' if it does, and None if that is unknown."""
+        self.backup_to_read: BackupLabel | None = None
+        """The backup that the job restores. See `backup_chunks`."""
         self._stack = ExitStack()
         # Do not use cached_property for these. In Python 3.11, all instances share the
         # property's lock, so a store that hangs during opening would block every other store.
@@ -134,7 +137,14 @@ class OpenStore:
         if self._chunks is None:
             protects_packs = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
             return self.open_chunks(self.lease if protects_packs else None)
+        if self._chunks.only_backup is not None:
+            self._chunks.rescan()
         return self._chunks
+
+    @property
+    def backup_chunks(self) -> ChunkStore:
+        """The chunks for reading `backup_to_read`, which needs no scan of the whole store."""
+        return self._chunks or self.open_chunks(None, self.backup_to_read)
 
     @property
     def cache(self) -> StoreCache:
@@ -145,15 +155,25 @@ class OpenStore:
             self._stack.callback(self._cache.close)
         return self._cache
 
-    def open_chunks(self, publisher: Publisher | None) -> ChunkStore:
+    def open_chunks(
+        self, publisher: Publisher | None, only_backup: BackupLabel | None = None
+    ) -> ChunkStore:
         """Open `chunks`, which then writes its packs through `publisher`."""
         try:
-            self._chunks = self._open_chunks(publisher)
+            self._chunks = self._open_chunks(publisher, only_backup)
         except sqlite3.Error as error:
             if not self.discard_index(error):
                 raise
-            self._chunks = self._open_chunks(publisher)
+            self._chunks = self._open_chunks(publisher, only_backup)
         return self._chunks
+
+    def open_backup(self, label: BackupLabel) -> Manifest:
+        """Read a backup's manifest, and make that backup the `backup_to_read`.
+
+        :raises CorruptDataError: if the manifest is damaged.
+        """
+        self.backup_to_read = label
+        return self.directory.read_manifest(label)
 
     def location(self) -> str:
         """Return where the store is, for display."""
@@ -226,12 +246,14 @@ class OpenStore:
         self.release_lease()
         self.path.connection.close()
 
-    def _open_chunks(self, publisher: Publisher | None) -> ChunkStore:
+    def _open_chunks(
+        self, publisher: Publisher | None, only_backup: BackupLabel | None
+    ) -> ChunkStore:
         directory = self.directory
         with ExitStack() as stack:
             chunk_index = ChunkIndex(self.index_path, self.heartbeat)
             stack.callback(chunk_index.close)
-            chunks = ChunkStore(directory, chunk_index, publisher)
+            chunks = ChunkStore(directory, chunk_index, publisher, only_backup)
             stack.callback(chunks.close)
             self._stack.push(stack.pop_all())
         return chunks

@@ -8,9 +8,11 @@ import random
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.backups import marks
 from blixard.backups.claims import Claim
 from blixard.backups.health import StoreHealth, read_health
 from blixard.backups.lease import LeasePurpose
@@ -232,16 +234,20 @@ class BackupStores:
                     lambda store: read_health(store.directory)
                 )
 
-    async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> PruneResult:
+    async def prune(
+        self, name: str, *, tries: int = PRUNE_TRIES, if_requested: bool = False
+    ) -> PruneResult:
         """Free the chunks that no backup needs.
 
+        :param if_requested: do nothing unless the store has a request for pruning.
         :raises BlixardError: if the store is unknown, or cannot be read or written.
         """
         if self.resolve_name(name) in self.buckets:
             return PruneResult(blocker="only the runs of its off-site copy free space in a bucket")
         async with self._prune_locks[self.resolve_name(name)], self.open_store(name) as handle:
             for tries_left in reversed(range(tries)):
-                if (freed := await handle.run(_try_prune)) is not None:
+                freed = await handle.run(partial(_try_prune, if_requested=if_requested))
+                if freed is not None:
                     self.health[handle.name] = await handle.run(
                         lambda store: read_health(store.directory)
                     )
@@ -287,11 +293,18 @@ def _mounts_above(path: Path) -> list[str]:
     return [id_ for id_, point in mounts if prefix.startswith(point.rstrip("/") + "/")]
 
 
-def _try_prune(store: OpenStore) -> PruneResult | None:
+def _try_prune(store: OpenStore, *, if_requested: bool = False) -> PruneResult | None:
+    def is_done() -> bool:
+        return if_requested and not marks.prune_requests(store.directory)
+
+    if is_done():
+        return PruneResult()
     lease = store.take_lease(LeasePurpose.PRUNE)
     try:
         if lease.other_leases(LeasePurpose.PRUNE):
             return None
+        if is_done():  # another node has just finished
+            return PruneResult()
         return Pruner(store.chunks, store.cache, lease).run()
     finally:
         store.release_lease()

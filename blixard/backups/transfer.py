@@ -41,7 +41,7 @@ class Checkpoint(Value, frozen=True):
 def open_reader(store: OpenStore) -> ContentReader:
     """Return the reader for a restore, which waits for the end of an outage. Blocking."""
     store.tolerate_outages(OUTAGE_SECONDS)
-    return ContentReader(store.chunks)
+    return ContentReader(store.backup_chunks)
 
 
 class Transfer:

@@ -16,7 +16,7 @@ from blixard.backups.catalog import read_backups
 from blixard.backups.completeness import complete_backups
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.manifest import BackupLabel, label_of
-from blixard.backups.offsite.pruning import _is_unneeded
+from blixard.backups.offsite.pruning import _replacements
 from blixard.model.vm_backup import VmBackup, backup_id
 from tests.backups.test_store import UUID, SharedStore, flip
 from tests.support.storage.synthetic_store import SyntheticDisk, write_pack
@@ -147,5 +147,5 @@ def test_a_wrong_index_does_not_make_a_pack_unneeded(aged: AgedStore) -> None:
     with closing(sqlite3.connect(aged.root / f"{NODE}.db")) as db, db:
         db.execute("INSERT INTO pieces VALUES (?, 1, 8, 6, 0)", [digest])
     assert not chunks.missing([digest])
-    assert not _is_unneeded(chunks, pack)
+    assert _replacements(chunks, pack) is None
     assert not chunks.has_all_needed()

@@ -79,6 +79,7 @@ async def test_copied_store_is_usable(node: InProcessNode, tmp_path: Path, tool:
     )
     assert {path.name for path in store_path(node).iterdir()} == {
         "backups",
+        "hints",
         "packs",
         directory.MARKER,
     }

@@ -125,7 +125,7 @@ async def test_an_unreadable_newest_backup_of_a_namesake_is_not_skipped(
     node: InProcessNode,
 ) -> None:
     backups = sorted([await back_up(node), await back_up(node)], key=lambda backup: backup.id)
-    (manifest,) = store_path(node).rglob(f"*{backups[-1].id}*")
+    (manifest,) = store_path(node).glob(f"backups/*{backups[-1].id}*")
     manifest.write_bytes(b"damaged")
     await recreate(node)
     assert backups[-1].id in (await expect_error(restore(node, new_name="rescue"))).message

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from itertools import count
 from pathlib import Path
 
 import pytest
 
+from blixard.backups import sorting, turns
 from blixard.backups.index import ChunkIndex
+from blixard.backups.packs import PackEntry
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import (
     back_up,
@@ -78,3 +82,86 @@ async def test_lost_pack_does_not_discard_the_index(node: InProcessNode) -> None
     store_files(store_path(node), "packs")[0].unlink()
     assert "missing or damaged" in (await expect_error(restore(node, new_name="copy"))).message
     assert path.exists()
+
+
+def random_tables(pack_count: int, chunk_count: int) -> dict[str, list[PackEntry]]:
+    return {
+        f"{number:016x}-000000": [
+            PackEntry(os.urandom(32), at * 100, 100, at % 2 == 0) for at in range(chunk_count)
+        ]
+        for number in range(pack_count)
+    }
+
+
+def assert_indexed(index: ChunkIndex, tables: dict[str, list[PackEntry]]) -> None:
+    expected = {(pack, entry) for pack, entries in tables.items() for entry in entries}
+    assert set(index.find([entry.digest for _, entry in expected])) == expected
+
+
+def written_bytes() -> int:
+    fields = dict(map(str.split, Path("/proc/thread-self/io").read_text().splitlines()))
+    return int(fields["wchar:"])
+
+
+def test_indexing_writes_a_small_multiple_of_the_index(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sorting, "_BUFFER_BYTES", 300_000)
+    tables, path, before = random_tables(70, 500), tmp_path / "index.db", written_bytes()
+    with closing(ChunkIndex(path, lambda: None)) as index:
+        index.add_packs(dict.fromkeys(tables, 1), tables.get)
+        assert_indexed(index, tables)
+    assert written_bytes() - before < 5 * path.stat().st_size
+
+
+def test_other_jobs_can_change_the_index_while_packs_are_added(tmp_path: Path) -> None:
+    tables, path, calls = random_tables(40, 5), tmp_path / "index.db", count(1)
+    shared_pack = min(tables)
+    with (
+        closing(ChunkIndex(path, lambda: None)) as index,
+        closing(ChunkIndex(path, lambda: None)) as other,
+    ):
+
+        def interfere() -> None:
+            if next(calls) == len(tables) + 1:  # The first of two partitions has been inserted.
+                assert not list(other.packs())
+                other.add("removed", 1, [])
+                other.remove_packs(["removed"])
+                other.add(shared_pack, 1, tables[shared_pack])
+
+        index.add_packs(dict.fromkeys(tables, 1), tables.get, interfere)
+        assert_indexed(index, tables)
+
+
+def test_the_rows_of_interrupted_indexing_are_ignored_and_then_removed(tmp_path: Path) -> None:
+    def interrupt() -> None:
+        raise InterruptedError
+
+    tables, path = random_tables(40, 5), tmp_path / "index.db"
+    with closing(ChunkIndex(path, interrupt)) as index, pytest.raises(InterruptedError):
+        index.add_packs(dict.fromkeys(tables, 1), tables.get)
+    with closing(ChunkIndex(path, lambda: None)) as index:
+        assert not list(index.packs())
+        index.add_packs(dict.fromkeys(tables, 1), tables.get)
+        assert_indexed(index, tables)
+        index.remove_packs([min(tables)])
+    with closing(sqlite3.connect(path)) as db:
+        assert db.execute("SELECT count(*) FROM pieces").fetchall() == [(39 * 5,)]
+
+
+def test_a_job_waits_for_the_indexing_of_another_job_unless_that_job_hangs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(turns, "_HEARTBEAT_SECONDS", 0)
+    waits = count()
+    with turns.taking_turn("work", pytest.fail) as first:
+
+        def let_first_stall() -> None:
+            next(waits)
+            first.progress_at -= turns.STALL_SECONDS
+
+        with (
+            turns.taking_turn("other work", pytest.fail),
+            turns.taking_turn("work", let_first_stall),
+        ):
+            assert next(waits) == 1

@@ -15,7 +15,7 @@ import pytest
 import zstandard
 from msgspec.structs import replace
 
-from blixard.backups import contents, directory, lease, manifest, packs
+from blixard.backups import contents, directory, hints, lease, manifest, packs
 from blixard.backups.cipher import PLAIN
 from blixard.backups.claims import Claim, claim_store
 from blixard.backups.keys import create_key
@@ -65,8 +65,10 @@ class SharedStore:
         pending = a_manifest(StoredContent(1 << 20, {0: root}), write_lease.token)
 
         def finish() -> Manifest:
-            path = store.directory.manifest_path(manifest.label_of(pending.backup))
+            label = manifest.label_of(pending.backup)
+            path = store.directory.manifest_path(label)
             write_lease.publish(path, [manifest.encode_manifest(pending, self.cipher)])
+            hints.write_hint(store.directory, write_lease, label, store.chunks.used_packs())
             store.close()
             return pending
 

@@ -58,7 +58,9 @@ async def run_browser(
         disk.size_bytes, image.format.value if image else "", partition, path, wants_content
     )
     image_file = StoredContent() if image is None else image.content
-    blocks = await handle.run(open_reader if wants_content else lambda s: ContentReader(s.chunks))
+    blocks = await handle.run(
+        open_reader if wants_content else lambda store: ContentReader(store.backup_chunks)
+    )
     async with AsyncExitStack() as stack:
         local_end, browser_end = map(stack.enter_context, socket.socketpair())
         reader, writer = await asyncio.open_unix_connection(sock=local_end)

@@ -129,6 +129,19 @@ class BucketWriter:
         return root.connection.call(request)[0].numbers
 
 
+class UnlockedFiles:
+    """Writes the hints of a bucket. They have no object lock, because pruning replaces them."""
+
+    def publish(self, path: StorePath, parts: Sequence[bytes | bytearray]) -> None:
+        """Write or replace an object. Readers take the oldest version, so that is deleted first."""
+        if delete_unless_locked(path):  # A bucket can lock every object by default.
+            path.create(parts)
+
+    def remove(self, path: StorePath) -> None:
+        """Delete an object if possible."""
+        delete_unless_locked(path)
+
+
 def delete_unless_locked(path: StorePath) -> bool:
     """Delete an object with all its versions; return False if object lock protects it."""
     try:

@@ -15,10 +15,10 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from blixard.backups import marks
+from blixard.backups import hints, marks
 from blixard.backups.directory import MARKER
 from blixard.backups.manifest import BackupLabel, ManifestBody
-from blixard.backups.offsite.bucket import BucketWriter
+from blixard.backups.offsite.bucket import BucketWriter, UnlockedFiles
 from blixard.backups.offsite.pruning import GRACE_SECONDS
 from blixard.backups.offsite.source import Source
 from blixard.backups.packs import DIGEST_BYTES, CorruptDataError, PackEntry
@@ -152,6 +152,7 @@ class BackupCopier:
                 raise CorruptDataError("has chunks that are missing or damaged")
             packs |= self.chunks.packs_of(absent)
         self._finish_packs(packs)
+        hints.write_hint(self.directory, UnlockedFiles(), label, packs)
         if not self._are_still_usable(packs):
             return False
         if manifest is not None:

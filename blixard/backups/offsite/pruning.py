@@ -15,9 +15,9 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
-from blixard.backups import marks
+from blixard.backups import hints, marks
 from blixard.backups.chunks import ChunkStore
-from blixard.backups.offsite.bucket import BucketWriter, delete_unless_locked
+from blixard.backups.offsite.bucket import BucketWriter, UnlockedFiles, delete_unless_locked
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.references import References
 from blixard.backups.store_io.path import StorePath
@@ -28,6 +28,8 @@ UNUSED_BYTES_MIN = 1 << 20
 """A pack that is still needed is retired if more than half of it, and this much, is unused."""
 OLD_MARKS_MAX = 4
 """More marks of packs that are still needed are merged, because each job reads every mark."""
+MOVES_MAX = 8
+"""The hints are updated only after more runs have moved chunks, which takes a request for each."""
 
 
 class BucketPruneResult(NamedTuple):
@@ -57,6 +59,9 @@ def prune_bucket(
     _mark_needed_chunks(chunks, references)
     is_complete = chunks.index.has_all_needed(chunks.pack_sizes)
     freed_bytes, due = _delete_unneeded(chunks, writer, set[str]().union(*ended.values()))
+    hints.remove_orphaned_hints(chunks.directory, UnlockedFiles())
+    if len(tokens := hints.move_tokens(chunks.directory)) > MOVES_MAX:
+        hints.apply_moves(chunks.directory, UnlockedFiles(), tokens)
     due += (ends[token] for token in retired if token not in ended)
     to_retire = _underused_packs(chunks).difference(*retired.values())
     remaining = {token: packs & chunks.pack_sizes.keys() for token, packs in ended.items()}
@@ -108,12 +113,15 @@ def _delete_unneeded(
     indispensable = chunks.index.indispensable_packs(chunks.intact_packs)
     packs = sorted((retired & chunks.pack_sizes.keys()) - indispensable - chunks.intact_packs)
     damaged, now = marks.damaged_packs(directory), time.time()
+    unneeded: dict[str, set[str]] = {}
     for pack, until in zip(packs, writer.locks(map(directory.pack_path, packs), now), strict=True):
         if until > now:
             lock_ends.append(until)
-        elif not _is_unneeded(chunks, pack):
-            continue
-        elif delete_unless_locked(directory.pack_path(pack)):
+        elif (replacements := _replacements(chunks, pack)) is not None:
+            unneeded[pack] = replacements
+    hints.record_moves(directory, UnlockedFiles(), unneeded)
+    for pack in unneeded:
+        if delete_unless_locked(directory.pack_path(pack)):
             freed_bytes += chunks.pack_sizes.pop(pack)
             if pack in damaged:
                 marks.damage_path(directory, pack).unlink(missing_ok=True)
@@ -122,19 +130,21 @@ def _delete_unneeded(
     return freed_bytes, lock_ends
 
 
-def _is_unneeded(chunks: ChunkStore, pack: str) -> bool:
-    """Return whether the intact packs have every needed chunk of a retired pack.
+def _replacements(chunks: ChunkStore, pack: str) -> set[str] | None:
+    """Return the intact packs that have all needed chunks of a retired pack, or else None.
 
     The index only says where to look. The tables in the bucket decide.
     """
     try:
         entries = chunks.directory.read_pack_table(pack)
     except FileNotFoundError:
-        return True
+        return set()
     except CorruptDataError:  # the pack's content is unknown
-        return chunks.has_all_needed()
+        return set() if chunks.has_all_needed() else None
     needed = chunks.index.filter_needed([entry.digest for entry in entries])
+    others: set[str] = set()
     with suppress(CorruptDataError, FileNotFoundError):
-        for other in chunks.packs_of(list(needed)) & chunks.intact_packs:
+        others = chunks.packs_of(list(needed)) & chunks.intact_packs
+        for other in others:
             needed -= {entry.digest for entry in chunks.directory.read_pack_table(other)}
-    return not needed
+    return None if needed else others

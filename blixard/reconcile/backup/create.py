@@ -20,7 +20,7 @@ import structlog
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.backups import contents, manifest, marks
+from blixard.backups import contents, hints, manifest, marks
 from blixard.backups.catalog import damage_warning
 from blixard.backups.concurrency import run_concurrently
 from blixard.backups.disk_copy import DiskCopy, drop_interrupted_reads
@@ -502,6 +502,12 @@ class _BackupJob:
         assert store.lease is not None
         store.heartbeat_or_abort()
         store.lease.publish(path, [manifest.encode_manifest(Manifest(backup, body), cipher)])
+        try:
+            hints.write_hint(
+                store.directory, store.lease, manifest.label_of(backup), chunks.used_packs()
+            )
+        except (OSError, BlixardError) as error:  # The backup is complete without its hint.
+            _log.warning("failed to write the hint of a backup", store=store.name, error=str(error))
         return backup
 
 

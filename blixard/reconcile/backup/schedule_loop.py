@@ -7,7 +7,8 @@ the result.
 A run is the record of a schedule's latest backup attempt for one VM.
 
 Expired backups are deleted after each VM's backup. Pruning concerns the whole store, so it follows
-only the last backup that is due.
+only the last backup that is due on any node. A node that finishes earlier leaves a request in the
+store, and checks at the end that some node has pruned.
 """
 
 from __future__ import annotations
@@ -27,11 +28,12 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
 from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.scheduled_runs import ScheduledBackups
-from blixard.scheduler.backup.due import DueBackup, next_backups_on
+from blixard.scheduler.backup.due import DueBackup, has_backups_on, next_backups_on
 from blixard.scheduler.backup.ownership import scheduled_backup_id
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.schedules import last_run
+from blixard.state.liveness import unreachable_reason
 
 _log = structlog.get_logger(__name__)
 
@@ -100,6 +102,8 @@ class ScheduleLoop:
         """The store of each VM whose backup or retention is running, by UUID."""
         self._since_pruning: dict[str, set[tuple[str, str]]] = {}
         """For each store, the schedule and the VM of each attempt since the last pruning."""
+        self._deferred_stores: set[str] = set()
+        """The stores whose pruning this node has left to another node."""
 
     def start(self) -> None:
         """Start the loop. The consensus engine must have started and the backend must be open."""
@@ -151,6 +155,14 @@ class ScheduleLoop:
                 seconds = min(seconds, (due_backup.earliest_start_ms - now_ms) / 1000)
             elif self._has_free_slot(due_backup.vm.uuid):
                 self._start_task(due_backup.vm.uuid, self._attempt_backup(due_backup))
+        for store in sorted(self._deferred_stores):
+            if (
+                self._has_free_slot(task_name := f"prune/{store}")
+                and not self._has_backups_elsewhere(store)
+                and not self._has_more_backups(store)
+            ):
+                self._deferred_stores.remove(store)
+                self._start_task(task_name, self._finish_deferred_pruning(store))
         return seconds
 
     def _has_free_slot(self, uuid: str) -> bool:
@@ -233,8 +245,33 @@ class ScheduleLoop:
             attempts.add((schedule.name, uuid))
             return await _error_of(self._backups.free_space(schedule)) if is_full else ""
         attempts.clear()
+        if not is_full and self._has_backups_elsewhere(store):
+            error = await _error_of(self._backups.defer_pruning(schedule))
+            self._deferred_stores.add(store)
+            return error
+        self._deferred_stores.discard(store)
         # A full store may hold the chunks of backups that were deleted before this daemon started.
         return await _error_of(self._backups.free_space(schedule, force=is_full))
+
+    async def _finish_deferred_pruning(self, store: str) -> None:
+        """Prune if no other node has.
+
+        The last nodes may have deferred to each other, the last node may have failed, or the name
+        may mean another directory on each node.
+        """
+        if error := await _error_of(self._backups.prune_if_requested(store)):
+            _log.warning("failed to prune a backup store", store=store, error=error)
+
+    def _has_backups_elsewhere(self, store: str) -> bool:
+        ports, state = self._ports, self._ports.state()
+        others = {
+            node
+            for node in state.nodes
+            if node != ports.node
+            and not unreachable_reason(state, node)
+            and not node_activities.blocker(state, node, NodeAction.RUN_SCHEDULES)
+        }
+        return bool(others) and has_backups_on(state, others, store, ports.now_ms(), zone_or_utc)
 
     def _has_more_backups(self, store: str) -> bool:
         ports, now_ms = self._ports, self._ports.now_ms()

@@ -44,6 +44,9 @@ from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.findings import awaits_drill
 from blixard.state.vm.live_copy import backups_in_use
 
+PRUNE_DELAY_MAX_MS = 12 * 3600 * 1000
+"""How long pruning may wait for the backups of other nodes, which may follow without a pause."""
+
 
 class ScheduledBackups:
     """Performs a schedule's actions for the VMs of this node.
@@ -115,17 +118,47 @@ class ScheduledBackups:
         if denial is not None:
             raise denial
 
+    async def defer_pruning(self, schedule: ScheduleRecord) -> None:
+        """Leave the pruning to the node whose backups end last, unless the pruning is overdue."""
+        store, now_ms = schedule.spec.store, self._ports.now_ms()
+        if self._is_cleanup_paused():
+            return
+        async with self._ports.stores.open_store(store) as handle:
+            if store in self._unpruned:
+                self._unpruned.discard(store)
+                try:
+                    await handle.run(lambda opened: marks.request_pruning(opened.directory, now_ms))
+                except BlixardError:  # The store may be full, which only pruning can change.
+                    self._unpruned.add(store)
+            requests = await handle.run(lambda opened: marks.prune_requests(opened.directory))
+        is_overdue = any(abs(now_ms - at_ms) > PRUNE_DELAY_MAX_MS for at_ms in requests.values())
+        if is_overdue or store in self._unpruned:
+            await self.free_space(schedule)
+
+    async def prune_if_requested(self, store: str) -> None:
+        """Do a deferred pruning, unless another node has done it."""
+        if not self._is_cleanup_paused() and (
+            blocker := (await self._ports.stores.prune(store, if_requested=True)).blocker
+        ):
+            raise BlixardError(Code.FAILED_PRECONDITION, blocker)
+
+    def _is_cleanup_paused(self) -> bool:
+        ports = self._ports
+        return bool(node_activities.blocker(ports.state(), ports.node, NodeAction.CLEAN_UP))
+
     async def free_space(self, schedule: ScheduleRecord, *, force: bool = False) -> None:
         """Prune the schedule's store, if backups were deleted or packs await their removal."""
         stores, store = self._ports.stores, schedule.spec.store
-        if node_activities.blocker(self._ports.state(), self._ports.node, NodeAction.CLEAN_UP):
+        if self._is_cleanup_paused():
             return
         if not force and store not in self._unpruned:
             async with stores.open_store(store) as handle:
                 retired = await handle.run(lambda opened: marks.retired_packs(opened.directory))
-            if retired:
-                await stores.prune(store, tries=1)
-            return
+                requests = await handle.run(lambda opened: marks.prune_requests(opened.directory))
+            if not requests:
+                if retired:
+                    await stores.prune(store, tries=1)
+                return
         self._unpruned.discard(store)
         try:
             if blocker := (await stores.prune(store)).blocker:

@@ -8,7 +8,7 @@ A run is the record of a schedule's latest backup attempt for one VM.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from datetime import datetime, time, timedelta, tzinfo
 from typing import NamedTuple
 
@@ -130,6 +130,21 @@ def next_backups_on(
                     DueBackup(due_ms, start, schedule, vm, 1 if run is None else run.number + 1)
                 )
     return sorted(due, key=lambda backup: (backup.due_ms, backup.vm.name, backup.schedule.name))
+
+
+def has_backups_on(
+    state: ClusterState, nodes: Collection[str], store: str, now_ms: int, zones: ZoneLookup
+) -> bool:
+    """Return whether a scheduled backup into a store is running or due on one of the nodes."""
+    names = {name for name, schedule in state.schedules.items() if schedule.spec.store == store}
+    runs = (run for runs in state.runs.values() for run in runs)
+    return any(
+        not run.ended_ms and run.node in nodes and run.schedule in names for run in runs
+    ) or any(
+        due.schedule.name in names and due.earliest_start_ms <= now_ms
+        for node in nodes
+        for due in next_backups_on(state, node, now_ms, zones)
+    )
 
 
 def schedule_statuses(

@@ -61,7 +61,7 @@ class _GuestJob:
 
     def disks(self, store: OpenStore, body: ManifestBody) -> GuestDisks:
         """Open the disks in the job's thread, where the work outlasts a cancelled read."""
-        self._disks = self._disks or GuestDisks(store.chunks, body, self._local_image)
+        self._disks = self._disks or GuestDisks(store.backup_chunks, body, self._local_image)
         return self._disks
 
 
@@ -151,6 +151,7 @@ class BackupSource:
         return not is_empty and await self._node_ctx.images.is_intact(self._sha256)
 
     def _body_in(self, store: OpenStore) -> ManifestBody:
+        store.backup_to_read = self._label
         self._body = self._body or store.directory.read_manifest(self._label).body
         return self._body
 

@@ -165,7 +165,7 @@ async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:
     """
 
     def read(store: OpenStore) -> Manifest:
-        stored = store.directory.read_manifest(label_of(backup))
+        stored = store.open_backup(label_of(backup))
         return stored._replace(backup=store.with_owner(stored.backup))
 
     manifest = await handle.run(read)

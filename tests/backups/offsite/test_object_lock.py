@@ -38,7 +38,7 @@ def test_a_new_cluster_restores_after_every_object_was_overwritten_or_deleted(
     increment = old.copy()
     assert (increment.copied_backups, increment.backups) == (1, 2)
     assert increment.uploaded_bytes < 5 * BLOCK
-    keys = [key for key in bucket.object_keys() if "work" not in key.split("/")[1:-1]]
+    keys = bucket.lockable_keys()
     assert min(map(bucket.locked_until, keys)) > time.time() + 4.9 * DAY
     stored = b"".join(map(bucket.read, keys))
     assert seeded_bytes((1, "volume"))[:64] not in stored
@@ -119,7 +119,7 @@ def test_a_lock_is_extended_for_a_backup_that_only_the_bucket_has(
     site.client.delete_vm_backups([backup.id])
     site.change(lock_days=3)
     assert site.copy().backups == 1
-    assert min(map(bucket.locked_until, bucket.object_keys())) > time.time() + 2.9 * DAY
+    assert min(map(bucket.locked_until, bucket.lockable_keys())) > time.time() + 2.9 * DAY
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import random
+import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -22,10 +23,10 @@ from blixard.model.requests import RestoreVmRequest
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.model.volume import MIB
 from blixard.services.staging.restore_journal import find_journals
-from tests.backups.offsite.conftest import Site, Sites
+from tests.backups.offsite.conftest import PRUNE_IN_EACH_RUN, Site, Sites
 from tests.support.network.faulty_http_proxy import Fault, FaultyProxy, faulty_proxy
 from tests.support.programs.stale_domains import remove_domains
-from tests.support.storage.s3 import Bucket
+from tests.support.storage.s3 import PREFIX, Bucket
 from tests.support.vm.backups import BLOCK, seeded_bytes
 from tests.support.waiting import wait_until
 
@@ -154,3 +155,30 @@ def test_each_night_adds_few_requests_to_a_restore(
     bucket.s3.delete_object(Bucket=bucket.name, Key=bucket.object_keys("packs")[0])
     with pytest.raises(BlixardError, match="'blixard vm backup verify web1 --store offsite'"):
         site.client.restore_vm("web1", store="offsite", new_name="damaged")
+
+
+@pytest.mark.parametrize("moves_max", [8, 0])
+def test_a_new_node_reads_only_the_packs_of_its_backup_also_after_pruning(
+    sites: Sites, bucket: Bucket, proxy: FaultyProxy, moves_max: int
+) -> None:
+    site = sites(bucket, prelude=f"{PRUNE_IN_EACH_RUN}pruning.MOVES_MAX = {moves_max}")
+    site.set_up()
+    deleted = site.back_up(0, blocks=8)
+    site.copy()
+    (first_pack,), kept, disks = bucket.object_keys("packs"), site.back_up(1, 8), site.disks()
+    site.copy()
+    site.client.delete_vm_backups([deleted.id], store="offsite")
+    site.client.delete_vm_backups([deleted.id])
+    site.copy()  # retires the first pack, which still has the image
+    site.back_up(2)
+    site.copy()  # uploads the image again, and deletes the first pack
+    assert first_pack not in bucket.object_keys("packs")
+    assert len(bucket.object_keys("moves")) == bool(moves_max)
+    assert len(bucket.object_keys("hints")) == 2
+
+    bucket.write(f"{PREFIX}packs/00/{'0' * 16}-000000", b"a pack of another VM" * 10)
+    shutil.rmtree(site.daemon.data_dir / "backup-indexes")
+    proxy.requests.clear()
+    site.client.restore_vm("web1", store="offsite", backup=kept.id, new_name="back")
+    assert site.disks("back") == disks
+    assert not [line for line in proxy.requests if "0" * 16 in line]

@@ -53,7 +53,7 @@ def test_idle_runs_and_lock_renewals_download_nothing(
         site.change(lock_days=5)
         downloads = [line for line in requests_of_run() if "retention" not in line]
         assert not [line for line in downloads if "/backups/" in line or "/packs/" in line]
-    assert min(map(bucket.locked_until, bucket.object_keys())) > time.time() + 4.9 * DAY
+    assert min(map(bucket.locked_until, bucket.lockable_keys())) > time.time() + 4.9 * DAY
 
 
 def test_old_retired_packs_cause_no_downloads_and_few_marks(

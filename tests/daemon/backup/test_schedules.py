@@ -9,11 +9,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from blixard.backups.pruning import Pruner, PruneResult
 from blixard.client.aio import AsyncClient
-from blixard.model.schedule import BackupScheduleSpec, RunState, ScheduledVm
+from blixard.model.schedule import BackupScheduleSpec, Retention, RunState, ScheduledVm
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.reconcile.backup import backup_operation
+from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from tests.collection.test_rolling_migration_live import put_vms
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
@@ -105,3 +108,47 @@ async def test_each_node_backs_up_its_vms_including_a_migrated_vm(
     assert taken == [(name, node, "hourly") for name, node in nodes]
     assert "the VM left node1 during the backup" in {vm.message for vm in seen}
     assert len(pruned.backups) == 3
+
+
+async def test_one_node_prunes_a_store_after_the_backups_of_all_nodes(
+    new_cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prunings, run_pruner = list[PruneResult](), Pruner.run
+    take, free_space = backup_operation.take_backup, ScheduleLoop._free_space
+    night, last_node_prunes = 0, True
+
+    def ended_runs() -> int:
+        runs = (run for runs in new_cluster.state.runs.values() for run in runs)
+        return sum(run.number == night and run.ended_ms > 0 for run in runs)
+
+    async def node1_is_last(ports: Any, *arguments: Any, **options: Any) -> Any:
+        if ports.node == "node1":
+            await new_cluster.until(lambda: ended_runs() == 2)
+            assert not prunings
+        return await take(ports, *arguments, **options)
+
+    async def free_space_or_skip(loop: ScheduleLoop, *arguments: Any, **options: Any) -> str:
+        is_skipped = loop._ports.node == "node1" and not last_node_prunes
+        return "" if is_skipped else await free_space(loop, *arguments, **options)
+
+    def recording(pruner: Pruner) -> PruneResult:
+        prunings.append(result := run_pruner(pruner))
+        return result
+
+    monkeypatch.setattr(backup_operation, "take_backup", node1_is_last)
+    monkeypatch.setattr(ScheduleLoop, "_free_space", free_space_or_skip)
+    monkeypatch.setattr(Pruner, "run", recording)
+    await new_cluster.start_voters(3)
+    async with AsyncClient(new_cluster["node2"].endpoint, timeout=60) as client:
+        await put_vms(client, new_cluster.root)
+        await client.init_vm_backup_store("nas")
+        for night, last_node_prunes, count in ((1, True, 0), (2, True, 1), (3, False, 1)):  # noqa: B007
+            prunings.clear()
+            # A new interval makes a backup due now.
+            spec = replace(HOURLY, every_seconds=night * 3600, keep=Retention(last=1))
+            await client.set_backup_schedule(spec)
+            await new_cluster.until(lambda: ended_runs() == 3)
+            if count:
+                await new_cluster.until(lambda: prunings)
+            assert not any(vm.message for vm in (await client.backup_schedule(HOURLY.name)).vms)
+            assert (len(prunings), len(await client.vm_backups())) == (count, 3)

@@ -53,6 +53,11 @@ class Bucket:
         pages = paginator.paginate(Bucket=self.name, Prefix=PREFIX + directory)
         return [entry["Key"] for page in pages for entry in page.get("Contents", ())]
 
+    def lockable_keys(self) -> list[str]:
+        """Return the keys of the objects that an off-site copy with object lock must lock."""
+        unlocked = tuple(f"{PREFIX}{directory}/" for directory in ("work", "hints", "moves"))
+        return [key for key in self.object_keys() if not key.startswith(unlocked)]
+
     def read(self, key: str) -> bytes:
         return self.s3.get_object(Bucket=self.name, Key=key)["Body"].read()
 

@@ -13,7 +13,15 @@ from pathlib import Path
 from blixard.backups import manifest
 from blixard.backups.cipher import PLAIN
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, StoredContent
-from blixard.backups.packs import StoredChunk, encode_pack
+from blixard.backups.packs import (
+    CHUNK_BYTES,
+    DIGEST_BYTES,
+    MAGIC,
+    PACK_BYTES,
+    TRAILER,
+    StoredChunk,
+    encode_pack,
+)
 from blixard.model.image import ImageFormat
 from blixard.model.vm_backup import VmBackup
 
@@ -56,6 +64,17 @@ def write_pack(store: Path, chunks: Iterable[bytes]) -> list[bytes]:
     stored = {PLAIN.digest(chunk): StoredChunk(chunk, compressed=False) for chunk in chunks}
     pack_path(store, name).write_bytes(b"".join(encode_pack(name, stored, PLAIN)[0]))
     return list(stored)
+
+
+def write_sparse_pack(store: Path) -> list[bytes]:
+    """Write a full pack with a valid table but without data, and return its random digests."""
+    digests = [os.urandom(DIGEST_BYTES) for _ in range(PACK_BYTES // CHUNK_BYTES)]
+    table = b"".join(digest + CHUNK_BYTES.to_bytes(4, "little") for digest in digests)
+    with pack_path(store, f"{os.urandom(8).hex()}-000000").open("wb") as file:
+        file.write(MAGIC)
+        file.seek(len(MAGIC) + PACK_BYTES)
+        file.write(table + TRAILER.pack(len(digests), PLAIN.digest(table)))
+    return digests
 
 
 def write_manifest(store: Path, backup: VmBackup, lists: dict[int, str]) -> Path:

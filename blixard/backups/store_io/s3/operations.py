@@ -107,7 +107,7 @@ class BucketOperations:
                 self._client.outages.tolerated_seconds = request.numbers[0]
 
     def _read(self, key: str, version: Version, ranges: Sequence[tuple[int, int]]) -> list[bytes]:
-        # A new node reads the table at the end of every pack, in the order of their names. One
+        # A new node reads the table at the end of each pack, in the order of their names. One
         # request at a time would delay its first restore by half an hour for each TiB.
         if key.startswith(f"{_PACKS}/") and [sum(each) for each in ranges] == [version.size]:
             position = bisect_left(self._sorted_packs, key)
@@ -128,7 +128,8 @@ class BucketOperations:
                 version = self._look_up(key)
                 return [version.size, version.modified_at, stat.S_IFREG]
             case Operation.SIZES:
-                return list(map(self._size, (f"{key}/{name}" for name in names)))
+                keys = [f"{key}/{name}" for name in names]
+                return self._pack_sizes(keys) if key == _PACKS else list(map(self._size, keys))
             case Operation.LOCKS | Operation.RETENTIONS:
                 return list(self._executor.map(partial(self._locked_until, operation), names))
             case Operation.FREE_BYTES:
@@ -159,12 +160,27 @@ class BucketOperations:
             found = self._find(f"{directory}/")
             if directory == _PACKS:
                 self._sorted_packs = sorted(found)
-            for key, version in found.items():
-                parent, _, name = key.rpartition("/")
-                self._listed.setdefault(parent, {})[name] = version
+            self._remember(found)
         parents = (other.rpartition("/") for other in self._listed)
         subdirectories = [name for parent, _, name in parents if parent == directory]
         return [*self._listed.get(directory, ()), *subdirectories]
+
+    def _remember(self, found: dict[str, Version]) -> None:
+        for key, version in found.items():
+            parent, _, name = key.rpartition("/")
+            self._listed.setdefault(parent, {})[name] = version
+
+    def _pack_sizes(self, keys: Sequence[str]) -> list[int]:
+        """Return the size of each pack, or -1. A restore asks without having listed all packs."""
+        # The packs of one run have a common prefix, so one request finds up to 1,000 of them.
+        prefixes = {key.rpartition("-")[0] for key in keys if self._listed_version(key) is None}
+        for found in self._executor.map(self._find, prefixes):
+            self._remember(found)
+        for key in keys:
+            position = bisect_left(self._sorted_packs, key)
+            if self._sorted_packs[position : position + 1] != [key]:
+                self._sorted_packs.insert(position, key)
+        return [version.size if version else -1 for version in map(self._listed_version, keys)]
 
     def _find(self, prefix: str) -> dict[str, Version]:
         return self._client.outages.run(partial(self._find_once, prefix))
