@@ -13,8 +13,8 @@ consistently while the guest writes. Finally the last backup is restored and com
 Each round also backs up the same changes to an encrypted store, and the two stores take turns to
 go first. Full backups into emptied stores are then compared in the same way.
 
-That is the case ``incremental``. `backup_aged`, `backup_large` and `backup_parallel` describe the
-other cases.
+That is the case ``incremental``. `backup_aged`, `backup_index`, `backup_large` and
+`backup_parallel` describe the other cases.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.common.tools import conda_program, restic_versions
-from bench.data_protection import backup_aged, backup_large, backup_parallel
+from bench.data_protection import backup_aged, backup_index, backup_large, backup_parallel
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.backups.keys import create_key
 from blixard.client.blocking import Client
@@ -41,7 +41,7 @@ from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains
 
-CASES = ("incremental", "aged", "large", "parallel", "memory")
+CASES = ("incremental", "aged", "index", "large", "parallel", "memory")
 MIB = 2**20
 NAME = "bench-backup"
 BASELINES = ("restic", "convert")
@@ -65,6 +65,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
     runners = {
         "incremental": _run_incremental,
         "aged": backup_aged.run,
+        "index": backup_index.run,
         "large": backup_large.run,
         "parallel": backup_parallel.run,
         "memory": backup_parallel.run_memory,

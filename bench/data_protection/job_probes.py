@@ -51,7 +51,7 @@ def measure_memory(daemon: int, job: Job) -> Figures:
     for pid in tree(daemon):
         reset_peak_rss(pid)
     before, peaks = peak_rss_mib(daemon), list[float]()
-    _poll_during(job, lambda: peaks.append(total_peak_rss_mib(daemon)))
+    poll_during(job, lambda: peaks.append(total_peak_rss_mib(daemon)))
     return {"memory_mib": max(peaks) - before}
 
 
@@ -81,7 +81,7 @@ def measure_serial_share(daemon: int, job: Job) -> Figures:
         try:
             profiler.stdout.readline()  # announces the start of the sampling
             total, own = total_cpu_seconds(daemon), own_cpu_seconds(daemon)
-            _poll_during(job, read_main_threads)
+            poll_during(job, read_main_threads)
             total, own = total_cpu_seconds(daemon) - total, own_cpu_seconds(daemon) - own
         finally:
             profiler.send_signal(signal.SIGINT)
@@ -95,7 +95,8 @@ def measure_serial_share(daemon: int, job: Job) -> Figures:
     return {f"{name}_share": seconds / total for name, seconds in parts.items()}
 
 
-def _poll_during(job: Job, poll: Callable[[], None]) -> None:
+def poll_during(job: Job, poll: Callable[[], None]) -> None:
+    """Run a job, and call `poll` at short intervals and at its end."""
     is_done = threading.Event()
 
     def keep_polling() -> None:
