@@ -12,7 +12,7 @@ import pytest
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
 from blixard.model.standby import Protect
-from blixard.model.vm import NicSpec
+from blixard.model.vm import NicSpec, WaitCondition
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
 from tests.system.lab.ha.cluster import (
@@ -25,7 +25,7 @@ from tests.system.lab.ha.cluster import (
 )
 from tests.system.lab.moves.host import Host
 from tests.system.lab.test_unhealthy_hosts import MOUNT, mount_pool
-from tests.system.lab.test_vxlan import shell, succeeds, wait_for_boot
+from tests.system.lab.test_vxlan import SECONDS, shell, succeeds
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -84,7 +84,7 @@ def test_guest_returns_to_the_lan_without_a_reboot(cluster: HaCluster) -> None:
     wait_for(lambda: not any(n.problem for n in client.pool("nas").nodes), "the pool is usable")
     spec = {"image": "tiny", "memory_mib": 160, "pool": "nas", "nics": (NicSpec(network="lan"),)}
     (guest,) = cluster.create_guests(["node3"], protect=Protect(), **spec)
-    wait_for_boot(env, guest.name)
+    client.wait_vm(guest.name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
     prefix = cluster.hosts["node1"].address.rpartition(".")[0]
     shell(env, guest.name, f"ip link set eth0 up; ip address add {prefix}.100/24 dev eth0")
     ping = f"ping -c 1 -W 1 {prefix}.1"
