@@ -60,7 +60,7 @@ class CaptureMarkers:
         :param backups: the VM's newest backups in a store.
         """
         state = self._state()
-        if (vm := self._local_vm(uuid)) is None or vm.restoring or vm.recovering:
+        if (vm := self._local_vm(uuid)) is None:
             return
         disks = rollbacks.markable_disks(state, vm)
         found: Rollback | None = None

@@ -146,7 +146,14 @@ export const VM_MAPPINGS = {
       bulkCommand(
         "vm recover",
         name,
-        nonEmpty({ from: from_node, node, "old-disk": old_disk, "keep-disks": keep_disks, "host-is-off": host_is_off, force }),
+        nonEmpty({
+          from: from_node,
+          node,
+          "old-disk": old_disk,
+          "keep-disks": keep_disks,
+          "host-is-off": host_is_off,
+          force,
+        }),
       ),
     ],
   }),
