@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import hashlib
 import shlex
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
+from blixard.cli.base.settings import Settings
 from blixard.cli.base.tables import table
+from blixard.client.address import DEFAULT_ENDPOINT
+from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import TenantResource
 
 Tenant = Annotated[str, typer.Argument(metavar="TENANT", help="Name of the tenant.")]
@@ -33,7 +38,18 @@ async def show(session: Session, tenant: Tenant) -> None:
 
 
 @command("tenant plan-removal")
-async def plan_removal(session: Session, tenant: Tenant) -> None:
+async def plan_removal(
+    session: Session,
+    tenant: Tenant,
+    expect: Annotated[
+        str,
+        typer.Option(
+            metavar="DIGEST",
+            help="Print no plan, and fail unless the current plan has this digest. Each script "
+            "begins with this check.",
+        ),
+    ] = "",
+) -> None:
     """Show the commands that remove a tenant.
 
     Nothing is changed. The output is a shell script that deletes all data of the tenant, including
@@ -44,11 +60,40 @@ async def plan_removal(session: Session, tenant: Tenant) -> None:
         blixard tenant plan-removal acme
     """
     reply = await session.client.tenant(tenant, plan_removal=True)
-    session.show(reply, lambda: "\n".join(_script(tenant, reply.resources)) + "\n")
+    digest = _digest((await session.client.status()).cluster_id, reply.resources)
+    if not expect:
+        lines = _script(session.settings, tenant, digest, reply.resources)
+        session.show(reply, lambda: "\n".join(lines) + "\n")
+    elif expect != digest:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the resources of tenant {tenant} have changed since this plan was written, or the "
+            f"plan is for another cluster: run 'blixard tenant plan-removal {tenant}' again",
+            field="expect",
+        )
 
 
-def _script(tenant: str, resources: Sequence[TenantResource]) -> Iterator[str]:
-    yield "set -e" if resources else f"# Nothing was found for tenant {tenant}."
+def _digest(cluster_id: str, resources: Sequence[TenantResource]) -> str:
+    """Identify a plan. This also guards the commands that have no --if-tenant."""
+    commands = sorted(line for found in resources for line in found.removal)
+    return hashlib.sha256("\n".join((cluster_id, *commands)).encode()).hexdigest()[:16]
+
+
+def _preamble(settings: Settings, tenant: str, digest: str) -> Iterator[str]:
+    yield "set -e"
+    yield f"export BLIXARD_ENDPOINT={shlex.quote(settings.endpoint or DEFAULT_ENDPOINT)}"
+    if settings.ca_file:
+        yield f"export BLIXARD_CA_FILE={shlex.quote(str(Path(settings.ca_file).absolute()))}"
+    yield f"blixard tenant plan-removal {tenant} --expect {digest}"
+
+
+def _script(
+    settings: Settings, tenant: str, digest: str, resources: Sequence[TenantResource]
+) -> Iterator[str]:
+    if resources:
+        yield from _preamble(settings, tenant, digest)
+    else:
+        yield f"# Nothing was found for tenant {tenant}."
     for found in resources:
         subject = f"{'' if found.removal else 'STAYS: '}{found.kind.replace('_', ' ')} {found.name}"
         comment = ": ".join(filter(None, (subject, found.detail)))

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from blixard.cli.backup.drill import split_command
 from blixard.cli.base.options import command
+from blixard.cli.base.ownership import IfTenant
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.base.values import mapping, seconds
@@ -224,13 +225,13 @@ async def show(session: Session, name: Name) -> None:
 
 
 @command("vm backup schedule delete", prompt="Delete schedule {name}")
-async def delete(session: Session, name: Name) -> None:
+async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None:
     """Delete a schedule, keeping its backups.
 
     Examples:
         blixard vm backup schedule delete nightly --yes
     """
-    await session.client.delete_backup_schedule(name)
+    await session.client.delete_backup_schedule(name, tenant=if_tenant)
     session.show_result({"name": name}, f"schedule {name} is deleted; its backups are kept")
 
 

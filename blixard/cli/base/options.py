@@ -149,7 +149,8 @@ def _format_prompt(prompt: str, arguments: Mapping[str, Any]) -> str:
         name: ", ".join(value) if isinstance(value, list) else value
         for name, value in arguments.items()
     }
-    return prompt.format_map(texts)
+    tenant = arguments.get("if_tenant")
+    return prompt.format_map(texts) + (f" (tenant {tenant})" if tenant else "")
 
 
 def _signature(definition: _Definition) -> inspect.Signature:

@@ -67,7 +67,7 @@ _METAVARS = {FieldType.STRING: "TEXT", FieldType.INTEGER: "N", FieldType.NAME_LI
 _BY_PARAMETER = {field.flag_name.replace("-", "_"): field for field in SETTINGS}
 _OTHER_FLAGS = {
     Group.IDENTITY: "--name --label --labels --add-label --remove-label --no-labels --tenant "
-    "--backups-from",
+    "--backups-from --if-tenant",
     Group.CPU_AND_MEMORY: "--platform",
     Group.STORAGE: "--volume --no-volumes --snapshot",
     Group.NETWORK: "--nic --no-nics --no-network-config --network",

@@ -9,6 +9,7 @@ import typer
 
 from blixard.cli.base.completion import network_names, node_names
 from blixard.cli.base.options import command
+from blixard.cli.base.ownership import IfTenant
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.model.base import Value
@@ -178,13 +179,13 @@ async def update(
 
 
 @command("network delete", prompt="Delete network {name}")
-async def delete(session: Session, name: Name) -> None:
+async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None:
     """Delete a cluster network that no VM uses.
 
     Examples:
         blixard network delete backend --yes
     """
-    await session.client.delete_network(name)
+    await session.client.delete_network(name, tenant=if_tenant)
     session.show_result({}, f"{name} is deleted")
 
 

@@ -9,6 +9,7 @@ import typer
 
 from blixard.cli.base.completion import node_names, pool_names
 from blixard.cli.base.options import command
+from blixard.cli.base.ownership import IfTenant
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.cli.base.values import mapping, size_mib, text_file
@@ -200,13 +201,13 @@ async def update(
 
 
 @command("pool delete", prompt="Delete pool {name}")
-async def delete(session: Session, name: Name) -> None:
+async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None:
     """Delete a storage pool that holds no disk.
 
     Examples:
         blixard pool delete fast --yes
     """
-    await session.client.delete_pool(name)
+    await session.client.delete_pool(name, tenant=if_tenant)
     session.show_result({}, f"{name} is deleted")
 
 

@@ -10,6 +10,7 @@ import typer
 
 from blixard.cli.base.completion import image_references
 from blixard.cli.base.options import TenantFilter, command
+from blixard.cli.base.ownership import IfTenant, require_tenant
 from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
 from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
@@ -145,6 +146,7 @@ async def delete(
             metavar="NAME:VERSION", help="The images to delete.", autocompletion=image_references
         ),
     ],
+    if_tenant: IfTenant = "",
 ) -> None:
     """Delete images that no VM uses.
 
@@ -154,6 +156,9 @@ async def delete(
         blixard image delete debian:11 --yes
     """
     parts = {reference: split_image_reference(reference) for reference in references}
+    for name, version in parts.values() if if_tenant else ():
+        image = await session.client.image(name, version=version)
+        require_tenant(f"image {name}:{version}", image.tenant, if_tenant)
     if len(parts) == 1:
         session.image = references[0]
         reply = await session.client.delete_image(*parts[session.image])

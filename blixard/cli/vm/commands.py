@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.cli.base import vm_fields
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import Tenant, command
+from blixard.cli.base.ownership import IfTenant, require_tenant
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import disks, mapping
@@ -236,6 +237,7 @@ async def update(
             help="Take over the VM's backups and old disks from this former tenant.",
         ),
     ] = "",
+    if_tenant: IfTenant = "",
     wait: Wait = True,
     wait_timeout: Timeout = None,
     **settings: Any,
@@ -287,6 +289,7 @@ async def update(
             "give at least one setting to change", param_hint="--vcpus, --memory, --label ..."
         )
     before = await session.client.vm(name)
+    require_tenant(f"VM {name}", before.tenant, if_tenant)
     if placement := vm_fields.placement(*place_options, current=before.spec.placement):
         spec = replace(spec, placement=placement)
     if replication := replication_views.replication_settings(

@@ -10,6 +10,7 @@ import typer
 
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import TenantFilter, command
+from blixard.cli.base.ownership import IfTenant
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.values import seconds
@@ -118,13 +119,13 @@ async def undelete(
 
 
 @command("vm purge", prompt="Permanently remove the deleted VM {name}, including the root disk")
-async def purge(session: Session, name: Name, uuid: Uuid = "") -> None:
+async def purge(session: Session, name: Name, uuid: Uuid = "", if_tenant: IfTenant = "") -> None:
     """Remove a deleted VM permanently.
 
     Examples:
         blixard vm purge web1 --yes
     """
-    reply = await session.client.purge_deleted_vm(name, uuid=uuid)
+    reply = await session.client.purge_deleted_vm(name, uuid=uuid, tenant=if_tenant)
     session.show_result(reply, f"{name} is {'being purged' if reply.pending else 'purged'}")
     with suppress(BlixardError):  # The purge has succeeded, even if a policy forbids this list.
         disks = await session.client.old_disks(name)

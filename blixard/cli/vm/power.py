@@ -10,6 +10,7 @@ import typer
 
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.options import command
+from blixard.cli.base.ownership import IfTenant, require_tenant
 from blixard.cli.base.parallel import raise_if_any_failed, run_concurrently
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
@@ -197,6 +198,7 @@ async def delete(
             "--force", help="Delete running VMs too. Their guests are powered off immediately."
         ),
     ] = False,
+    if_tenant: IfTenant = "",
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:
@@ -211,6 +213,8 @@ async def delete(
     retained: set[str] = set()
 
     async def delete_vm(name: str) -> Vm:
+        if if_tenant:
+            require_tenant(f"VM {name}", (await session.client.vm(name)).tenant, if_tenant)
         vm = await session.client.delete_vm(name, force=force)
         await wait_for_vm(session, vm, WaitCondition.ABSENT, wait, wait_timeout)
         # The deletion has succeeded, even if an older daemon or a policy refuses this list.

@@ -11,6 +11,7 @@ import typer
 from msgspec import UNSET
 
 from blixard.cli.base.options import command
+from blixard.cli.base.ownership import IfTenant
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.model.errors import invalid
@@ -141,13 +142,13 @@ async def update(
 
 
 @command("security-group delete", prompt="Delete security group {name}")
-async def delete(session: Session, name: Name) -> None:
+async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None:
     """Delete a security group that has no VMs.
 
     Examples:
         blixard security-group delete web --yes
     """
-    await session.client.delete_security_group(name)
+    await session.client.delete_security_group(name, tenant=if_tenant)
     session.show_result({}, f"{name} is deleted")
 
 

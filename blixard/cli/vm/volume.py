@@ -8,6 +8,7 @@ import typer
 
 from blixard.cli.base.completion import node_names, pool_names, volume_names
 from blixard.cli.base.options import Tenant, TenantFilter, command
+from blixard.cli.base.ownership import IfTenant, require_tenant
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, tenant_table
@@ -176,27 +177,37 @@ async def move(
 
 
 @command("volume update")
-async def update(session: Session, name: Name, deletion_protection: Protection) -> None:
+async def update(
+    session: Session, name: Name, deletion_protection: Protection, if_tenant: IfTenant = ""
+) -> None:
     """Turn deletion protection on or off.
 
     Examples:
         blixard volume update data --deletion-protection
     """
     await session.client.volume(name)  # See `move`.
-    reply = await session.client.apply_volume(name, deletion_protection=deletion_protection)
+    reply = await session.client.apply_volume(
+        name, tenant=if_tenant, deletion_protection=deletion_protection
+    )
     status = "has" if deletion_protection else "has no"
     session.show_result(reply.volume or {}, f"{name} {status} deletion protection")
 
 
 @command("volume delete", prompt="Permanently delete volume {name} and its data")
 async def delete(
-    session: Session, name: Name, wait: Wait = True, wait_timeout: Timeout = None
+    session: Session,
+    name: Name,
+    if_tenant: IfTenant = "",
+    wait: Wait = True,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Delete a detached volume and its data.
 
     Examples:
         blixard volume delete data --yes
     """
+    if if_tenant:
+        require_tenant(f"volume {name}", (await session.client.volume(name)).tenant, if_tenant)
     with spinner(f"deleting {name}", quiet=session.settings.quiet):
         reply = await session.client.delete_volume(name)
         if wait:

@@ -44,7 +44,12 @@ class DeletedVmCalls(Calls):
         )
         return await self._unary(request, r.UndeleteVmReply)
 
-    async def purge_deleted_vm(self, name: str, *, uuid: str = "") -> r.PurgeDeletedVmReply:
-        """Permanently remove a deleted VM before its retention ends."""
-        request = r.PurgeDeletedVmRequest(name=name, uuid=uuid)
+    async def purge_deleted_vm(
+        self, name: str, *, uuid: str = "", tenant: str = ""
+    ) -> r.PurgeDeletedVmReply:
+        """Permanently remove a deleted VM before its retention ends.
+
+        :param tenant: consider only the deleted VMs of this tenant.
+        """
+        request = r.PurgeDeletedVmRequest(name=name, uuid=uuid, tenant=tenant)
         return await self._unary(request, r.PurgeDeletedVmReply)

@@ -1,6 +1,7 @@
 """Lists a tenant's resources, each with the commands that remove it. Pure.
 
 No command deletes what another tenant uses, or opens a reserved resource to other tenants.
+A command that takes a name has ``--if-tenant``, because the name can pass to another tenant.
 """
 
 from __future__ import annotations
@@ -50,6 +51,11 @@ def _resource(kind: str, name: str, detail: str, *commands: str) -> TenantResour
     return TenantResource(kind, name, detail, tuple(f"blixard {line}" for line in commands))
 
 
+def _owned(held: Holdings, kind: str, name: str, detail: str, *commands: str) -> TenantResource:
+    guarded = (f"{line} --if-tenant {shlex.quote(held.tenant)}" for line in commands)
+    return _resource(kind, name, detail, *guarded)
+
+
 def _tokens(held: Holdings) -> _Resources:
     for token in valid_tokens(held.state, held.tenant, held.now_ms):
         kind = "session" if token.session else "token"
@@ -63,7 +69,7 @@ def _schedules(held: Holdings) -> _Resources:
     for name, schedule in held.state.schedules.items():
         if schedule.tenant == held.tenant:
             detail = f"store {schedule.spec.store}"
-            yield _resource("schedule", name, detail, f"vm backup schedule delete {name}")
+            yield _owned(held, "schedule", name, detail, f"vm backup schedule delete {name}")
 
 
 def _operations(held: Holdings) -> _Resources:
@@ -85,7 +91,7 @@ def _vms(held: Holdings) -> _Resources:
         commands.append(f"vm delete {vm.name} --force")
         if retention.seconds_for(held.state, vm):
             commands.append(_purge(vm))
-        yield postpone(_resource("vm", vm.name, detail, *commands), vm_blocker(held.state, vm))
+        yield postpone(_owned(held, "vm", vm.name, detail, *commands), vm_blocker(held.state, vm))
 
 
 def _on_node(held: Holdings, node: str, resource: TenantResource) -> TenantResource:
@@ -99,7 +105,7 @@ def _purge(vm: VmRecord) -> str:
 def _deleted_vms(held: Holdings) -> _Resources:
     for vm in held.state.retained_vms():
         if vm.owner == held.tenant:
-            deleted = _resource("deleted_vm", vm.name, f"on {vm.node}", _purge(vm))
+            deleted = _owned(held, "deleted_vm", vm.name, f"on {vm.node}", _purge(vm))
             yield _on_node(held, vm.node, deleted)
 
 
@@ -137,7 +143,7 @@ def _volumes(held: Holdings) -> _Resources:
             if volume.deletion_protection:
                 detail += ", protected against deletion"
                 commands.insert(0, f"volume update {name} --no-deletion-protection")
-            yield _on_node(held, volume.node, _resource("volume", name, detail, *commands))
+            yield _on_node(held, volume.node, _owned(held, "volume", name, detail, *commands))
 
 
 def _backups(held: Holdings) -> _Resources:
@@ -166,26 +172,26 @@ def _images(held: Holdings) -> _Resources:
         if key in needed:
             yield _resource("image", key, f"{size}, used by another tenant")
         else:
-            yield _resource("image", key, size, f"image delete {shlex.quote(key)}")
+            yield _owned(held, "image", key, size, f"image delete {shlex.quote(key)}")
 
 
 def _security_groups(held: Holdings) -> _Resources:
     for name, group in held.state.security_groups.items():
         if group.tenant == held.tenant:
-            yield _resource("security_group", name, "", f"security-group delete {name}")
+            yield _owned(held, "security_group", name, "", f"security-group delete {name}")
 
 
 def _networks(held: Holdings) -> _Resources:
     for name, network in held.state.networks.items():
         if network.spec.tenant == held.tenant:
-            yield _resource("network", name, "reserved", f"network delete {name}")
+            yield _owned(held, "network", name, "reserved", f"network delete {name}")
 
 
 def _pools(held: Holdings) -> _Resources:
     for name, pool in held.state.pools.items():
         quotas = dict(pool.spec.quotas_mib)
         if pool.spec.tenant == held.tenant:
-            yield _resource("pool", name, "reserved", f"pool delete {name}")
+            yield _owned(held, "pool", name, "reserved", f"pool delete {name}")
         elif (limit := quotas.pop(held.tenant, None)) is not None:
             others = [f"{tenant}={mib}MiB" for tenant, mib in sorted(quotas.items())]
             command = f"pool update {name} {_repeated('--quota', others or [''])}"

@@ -91,7 +91,7 @@ async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> No
     assert [is_needed(view, disk) for disk in view.old_disks.values()] == [False]
     plan = await cluster.run("tenant plan-removal crimson")
     assert re.findall(r"STAYS: (\w+).*of tenant indigo", plan) == ["old", "backups"]
-    assert re.findall(r"\nblixard (.*) ", plan) == ["token revoke", "vm backup schedule delete"]
+    assert re.findall(r"\nblixard (\w+ \w+)", plan) == ["tenant plan", "token revoke", "vm backup"]
     token = await cluster.client.create_token("lead", Role.ADMIN, tenants=["crimson"])
     delete = f"vm old-disk delete {min(view.old_disks)} --data-lost --token {token}"
     assert "requires a token without tenants" in await cluster.run(delete, code=None)
@@ -123,6 +123,33 @@ async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> No
     assert cluster.state.pools["ours"].spec.quotas_mib == {"lab": 7}
     assert cluster.state.device_classes["dongle"].spec.tenants == ("lab",)
     assert [vm.name for vm in cluster.state.vms.values()] == ["shop"]
+
+
+async def test_a_plan_spares_what_has_passed_to_another_tenant(cluster: OperatedCluster) -> None:
+    await cluster.run("cluster retention --keep 1d")
+    await cluster.client.upload_image(cluster.root / "tiny.img", "own", "1", tenant="crimson")
+    small = f"--image own:1 --memory 64MiB --disk 2MiB {TEAM}"
+    await cluster.run(f"vm create keep --volume data,size=1MiB --deletion-protection {small}")
+    await cluster.run("volume update data --deletion-protection")
+    await cluster.run(f"network create back --subnet 10.20.0.0/24 {TEAM}")
+    await cluster.run(f"security-group create open {TEAM}")
+    plan = await cluster.run("tenant plan-removal crimson")
+    assert f"export BLIXARD_ENDPOINT={cluster['node1'].endpoint}\n" in plan
+    check, *removals = re.findall(r"^blixard (.*)", plan, re.MULTILINE)
+    await cluster.run(check)
+    assert "(tenant crimson)" in (await cluster.command(*removals[1].split())).stderr
+
+    await cluster.run("vm update keep --tenant indigo")
+    await cluster.run("network update back --tenant indigo")
+    await cluster.run("security-group delete open")
+    await cluster.run("security-group create open --tenant indigo")
+    assert "have changed since this plan was written" in await cluster.run(check, code=None)
+    assert len(removals) == 8
+    for line in removals:
+        exit_code, output = await cluster.try_run(line)
+        assert exit_code and ("belongs to tenant indigo" in output or "vm purge" in line), output
+    assert cluster.vm("keep").spec.deletion_protection
+    assert cluster.state.volumes["data"].deletion_protection
 
 
 async def test_a_plan_runs_to_its_end_while_a_node_is_down(cluster: OperatedCluster) -> None:
