@@ -58,6 +58,10 @@
       description: Tests the hosts, networks, pools and backup stores with temporary guests
       playbook: verify
       on_nodes: true
+    - name: Recover
+      description: Examines the hosts after a failure, and carries out a confirmed plan
+      playbook: recover
+      on_nodes: true
   loop_control:
     label: "{{ item.name }}"
   register: awx_job_templates

@@ -401,3 +401,29 @@ awx_surveys:
       required: false
       default: "no"
       choices: ["no", "yes"]
+
+  recover:
+    - variable: recover_lost_nodes
+      question_name: Lost nodes
+      question_description: The nodes whose hosts are powered off and stay off, separated by commas.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 1024
+    - variable: recover_replaced_drives
+      question_name: Replaced drives
+      question_description: The pools whose storage is new and empty, as NODE:POOL, separated by commas.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 1024
+    - variable: recover_confirm
+      question_name: Plan ID
+      question_description: The ID from a job of the type Check. Without it, the job only shows the plan.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 63

@@ -60,7 +60,7 @@ def main() -> None:
         sys.exit(_renew_certificate(loaded, arguments.renew_certificate, arguments.token_file))
     if arguments.rejoin is not None:
         sys.exit(_rejoin(loaded, arguments.rejoin, arguments.token_file))
-    if arguments.recover or arguments.restore or arguments.rebuild:
+    if arguments.examine or arguments.recover or arguments.restore or arguments.rebuild:
         sys.exit(_recover(loaded, arguments))
     with asyncio.Runner(
         loop_factory=_event_loop_factory(loaded.settings.node.event_loop)
@@ -94,6 +94,8 @@ def _parse_arguments() -> argparse.Namespace:
 def _recover(loaded: LoadedSettings, arguments: argparse.Namespace) -> int:
     from blixard.daemon.cluster import recovery_prompts  # noqa: PLC0415 - rarely needed
 
+    if arguments.examine:
+        return recovery_prompts.print_examination(loaded.settings)
     if arguments.dry_run:
         return recovery_prompts.print_rebuild_plan(loaded.settings)
     return recovery_prompts.run_recovery(
@@ -194,6 +196,14 @@ def build_parser() -> argparse.ArgumentParser:
         help="print this node's peer ID for a relay's access list, and exit",
     )
     recovery_options = parser.add_mutually_exclusive_group()
+    recovery_options.add_argument(
+        "--examine",
+        action="store_true",
+        help=(
+            "print as JSON what has survived of this host's Raft log, keys and records, and exit; "
+            "the playbook blixard.core.recover chooses among the following options from that"
+        ),
+    )
     recovery_options.add_argument(
         "--recover",
         action="store_true",

@@ -40,6 +40,7 @@ def calls_without_environment(tasks: list[dict[str, Any]]) -> Iterator[str]:
         "maintenance_lock",
         "node",
         "rebuild_cluster",
+        "recover",
         "recover_site",
         "rolling_migration",
     ],

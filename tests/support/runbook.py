@@ -15,21 +15,22 @@ from tests.support.clusters.operated import OperatedCluster
 from tests.support.programs.daemon import ROOT
 
 PAGES = ROOT / "docs/operations"
-RECOVERY_PAGE = "disaster-recovery.md"
+ENTRY_PAGE, RECOVERY_PAGE = "recovery.md", "disaster-recovery.md"
 
 
 def table_rows() -> dict[str, str]:
-    """Return the link to the procedure of each situation in the recovery page's first table."""
-    introduction = (PAGES / RECOVERY_PAGE).read_text().partition("\n## ")[0]
-    _header, *rows = re.findall(r"(?m)^\| (.+?) \| .+? \| (.+) \|$", introduction)
-    return {loss: re.findall(r"\]\((.+?)\)", action)[-1] for loss, action in rows}
+    """Return the link to the manual procedure for each loss in the table of symptoms."""
+    introduction = (PAGES / ENTRY_PAGE).read_text().partition("\n## ")[0]
+    _header, *rows = re.findall(r"(?m)^\| .+? \| (.+?) \| .+? \| (.+) \|$", introduction)
+    links = {loss: re.findall(r"\]\((.+?)\)", action)[-1] for loss, action in rows}
+    return {loss: ENTRY_PAGE + link if link[0] == "#" else link for loss, link in links.items()}
 
 
 def command_blocks(link: str) -> list[str]:
     """Return the shell blocks between a link's heading and the next heading."""
     page, _, anchor = link.partition("#")
     for section in re.split(r"(?m)^##+ ", (PAGES / (page or RECOVERY_PAGE)).read_text()):
-        if section.partition("\n")[0].lower().replace(" ", "-") == anchor:
+        if section.partition("\n")[0].lower().replace(" ", "-").replace("'", "") == anchor:
             blocks = re.findall(r"(?ms)^```(\w*)\n(.*?)^```", section)
             return [text for language, text in blocks if language in {"", "sh"}]
     raise AssertionError(f"no heading for {link}")
@@ -43,20 +44,35 @@ async def run_blocks(cluster: OperatedCluster, *blocks: str, node: str = "node1"
         await _run_line(cluster, line, named[1] if named else node)
 
 
+def _seed_address(cluster: OperatedCluster) -> str:
+    seed = cluster["node1"].daemon
+    assert seed
+    return seed.addresses["https"]
+
+
 async def _run_line(cluster: OperatedCluster, line: str, node: str) -> None:
     host = cluster[node]
     line = line.removeprefix("sudo ").replace("/var/lib/blixard", str(host.data_dir))
     line = re.sub(r" /?(safe/pki|cluster\.state)", rf" {cluster.root}/\1", line)
     line = line.replace("$(date +%s)", str(int(time.time())))
     match shlex.split(line, comments=True):
+        case ["blixard", "cluster", "token", "create", "--replace", name]:
+            command = f"cluster token create --replace {name} --quiet --yes"
+            (cluster[name].root / "token").touch(mode=0o600)
+            (cluster[name].root / "token").write_text(await cluster.run(command, node=node))
+        case ["blixard", "cluster", "join", "node1:8001", "--token-file", "token"]:
+            join = f"cluster join {_seed_address(cluster)} --token-file {host.root}/token"
+            await asyncio.gather(host.restart_after_join(), cluster.run(join, node=node))
         case ["blixard", *arguments]:
             if arguments[:3] == ["cluster", "recovery", "plan"]:
                 arguments += ["--settings", str(host.settings_file)]
             await cluster.run(shlex.join(arguments), node=node)
         case ["blixardd", "--rejoin", "node1:8001", "--token-file", "token"]:
-            seed, (token, _) = cluster["node1"].daemon, await cluster.client.create_enrolment()
-            assert seed
-            await rejoin(host.load_settings(), [seed.addresses["https"]], token)
+            if node in cluster.state.members:  # An earlier line has created a replacement token.
+                token = (host.root / "token").read_text().strip()
+            else:
+                token, _ = await cluster.client.create_enrolment()
+            await rejoin(host.load_settings(), [_seed_address(cluster)], token)
         case ["blixardd", *arguments]:
             options, settings = build_parser().parse_args(arguments), host.load_settings()
             assert options.recover or options.restore or options.rebuild, line

@@ -240,7 +240,7 @@ async def remove(
     what --data-lost would delete and which VMs would be kept.
 
     Do not remove a node whose host you reinstall: 'blixard cluster token create --replace' keeps
-    its VMs. See docs/operations/lost-host.md.
+    its VMs. See docs/operations/recovery.md.
 
     Examples:
         blixard cluster remove node2
@@ -345,7 +345,7 @@ async def create(
 
     Use --replace for a host that has lost its system disk or its Raft log. The node keeps the VMs
     whose disks have survived, and reports the other disks as lost. Its old certificate stops
-    working when the host joins. See docs/operations/lost-host.md.
+    working when the host joins. See docs/operations/recovery.md.
 
     Examples:
         blixard cluster token create

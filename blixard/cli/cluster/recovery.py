@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from blixard.cli.base.completion import node_names
 from blixard.cli.base.failures import CommandError, MultiTargetError
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
@@ -16,6 +17,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.restore_pause import RecoveryPlan, RestorePause
 
 _PAUSED_WORK = "backup schedules, off-site copies, pruning and cleanup"
+_IF_LOST = "no disk is known to be lost; after a loss, the VM "
 
 LostPools = Annotated[
     list[str] | None,
@@ -72,6 +74,28 @@ async def restore_vms(
         ),
     ] = False,
     lost_pools: LostPools = None,
+    nodes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--node",
+            metavar="NODE",
+            help="Restore only the lost disks of this reachable node. Repeatable.",
+            autocompletion=node_names,
+        ),
+    ] = None,
+    lost_nodes: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--lost-node",
+            metavar="NODE",
+            help="Confirm that this node's host is off, and take over only its VMs. Repeatable.",
+            autocompletion=node_names,
+        ),
+    ] = None,
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="With --node or --lost-node: show what each VM would lose."),
+    ] = False,
     add: Annotated[
         list[str] | None,
         typer.Option(
@@ -104,14 +128,27 @@ async def restore_vms(
     Each lost disk is restored from its VM's best recovery point. Disks that have survived are
     kept. You can interrupt the command, and run it again.
 
+    Without --node and --lost-node, the command covers all VMs, and needs the pause that follows a
+    state restore.
+
     Examples:
-        blixard cluster recovery restore-vms
+        blixard cluster recovery restore-vms --lost-node node3 --dry-run
+        blixard cluster recovery restore-vms --node node3
         blixard cluster recovery restore-vms --hosts-are-off --lost-pool nfs
     """
-    from blixard.cli.cluster.recovery_run import SiteRecovery  # noqa: PLC0415 - slow to import
+    from blixard.cli.cluster.recovery_nodes import NodeRecovery  # noqa: PLC0415 - slow to import
+    from blixard.cli.cluster.recovery_run import SiteRecovery  # noqa: PLC0415
 
+    is_limited = bool(nodes or lost_nodes)
+    if is_limited and (hosts_are_off or lost_pools or add):
+        raise typer.BadParameter(
+            "cannot be combined with --hosts-are-off, --lost-pool or --add",
+            param_hint="--node, --lost-node",
+        )
+    if dry_run and not is_limited:
+        raise typer.BadParameter("needs --node or --lost-node", param_hint="--dry-run")
     client = session.client
-    recovery = SiteRecovery(
+    recovery = (NodeRecovery if is_limited else SiteRecovery)(
         client,
         hosts_are_off=hosts_are_off,
         live=live,
@@ -119,9 +156,18 @@ async def restore_vms(
         timeout_seconds=timeout_seconds or 300,
         report=session.print_status,
     )
-    current = await recovery.wait_for_catch_up()
-    changed = await client.declare_lost(hosts_are_off=hosts_are_off, pools=lost_pools or ())
-    results = await recovery.run(set(current.running_vms if start else ()), add or ())
+    if isinstance(recovery, NodeRecovery):
+        await recovery.select(nodes or (), lost_nodes or ())
+        if dry_run:
+            vms = await recovery.forecast()
+            lines = (f"{vm.name}: {'' if vm.is_lost else _IF_LOST}{vm.loss}\n" for vm in vms)
+            session.show({"vms": vms}, lambda: "".join(lines))
+            return
+        running, changed = await recovery.wait_for_nodes(), False
+    else:
+        running = set((await recovery.wait_for_catch_up()).running_vms)
+        changed = await client.declare_lost(hosts_are_off=hosts_are_off, pools=lost_pools or ())
+    results = await recovery.run(running if start else (), add or ())
     failed = {
         vm.name: CommandError(BlixardError(Code.FAILED_PRECONDITION, vm.error), "")
         for vm in results

@@ -84,7 +84,7 @@ class SiteRecovery:
         :param to_add: the names of VMs that have backups, and may have no record.
         """
         cluster = await self._client.members()
-        listed, self._to_add = await self._client.list_vms(), set(to_add)
+        listed, self._to_add = await self._list_vms(), set(to_add)
         self._site = self._site._replace(
             level=cluster.level,
             members={member.name for member in cluster.members},
@@ -107,6 +107,9 @@ class SiteRecovery:
             self._all_started.set()
         await self._wait_for_copies()
         return list(self._results.values())
+
+    async def _list_vms(self) -> Sequence[Vm]:
+        return await self._client.list_vms()
 
     async def _attempt(self, step: Callable[[str], Awaitable[None]], name: str) -> None:
         if self._is_live and name not in self._live_vms:
@@ -175,7 +178,9 @@ class SiteRecovery:
             await self._checked_points(name, needs_all=name in self._to_add)
             await self._client.recover_vm(name, from_node=vm.node, host_is_off=True)
             self._record(name, "failed over to a surviving replica")
-        elif steps := vm_steps.disk_steps(vm := await self._examined(name)):
+        elif (vm := await self._examined(name)).status.rolled_back:
+            raise _error("its disks have gone back in time: choose a remedy from 'blixard status'")
+        elif steps := vm_steps.disk_steps(vm):
             if name not in self._to_add:
                 vm_steps.require_not_deleted(self._site, vm)
             await self._replace_lost_disks(vm, steps, await self._best_point(name))

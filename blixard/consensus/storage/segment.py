@@ -27,11 +27,11 @@ from blixard.consensus.storage.record import (
 from blixard.model.errors import BlixardError, Code
 
 RECOVERY_ADVICE = (
-    "If the other members still have a quorum: remove this node from the cluster, move the "
-    "directory away and join again; the node gets a new ID and receives the state from the other "
-    "members. Never start the node under its old ID with an empty directory or an older copy of "
-    "the directory. If there is no quorum, recover the cluster from a member whose log is intact, "
-    "or from a file written by blixard cluster backup: see docs/operations/disaster-recovery.md"
+    "If the other members still have a quorum: move the directory away, and join again with a "
+    "replacement token; the node gets a new ID, keeps its VMs and receives the state from the "
+    "other members. Never start the node under its old ID with an empty directory or an older copy "
+    "of the directory. If there is no quorum, recover the cluster from a member whose log is "
+    "intact, or from a file written by blixard cluster backup: see docs/operations/recovery.md"
 )
 """Recovery instructions that are appended to errors about a corrupt directory."""
 

@@ -57,7 +57,7 @@ def open_log(data_dir: Path, log_dir: Path | None = None) -> RaftStore:
                     f"that holds {directory}. If the log is lost, do not put an older copy in its "
                     "place, because a voter that forgets what it acknowledged can lose committed "
                     'changes. See "A node has lost its Raft log" in '
-                    "docs/operations/disaster-recovery.md, which also covers the loss of all logs",
+                    "docs/operations/recovery.md, which also covers the loss of all logs",
                 )
             identity = new_identity()
             create_for_bootstrap(directory, identity, ConfState(voters=(identity.node_id,)), ())

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
 import msgspec
 
 from blixard.config.settings import Settings
+from blixard.daemon.cluster.examination import examine
 from blixard.daemon.cluster.force_new_cluster import (
     PreparedRecovery,
     finish_interrupted_recovery,
@@ -19,6 +21,7 @@ from blixard.daemon.cluster.force_new_cluster import (
 from blixard.daemon.cluster.rebuild import examine_host, prepare_rebuild
 from blixard.daemon.cluster.saved_keys import install_keys, read_saved_keys, saved_ca_warning
 from blixard.daemon.cluster.witness import joined_as_witness
+from blixard.model.base import Value
 from blixard.model.errors import BlixardError
 from blixard.scheduler.recovery.rebuild import RebuildPlan, plan_rebuild
 
@@ -105,8 +108,17 @@ def run_recovery(
 
 def print_rebuild_plan(settings: Settings) -> int:
     """Print this host's plan as JSON, and return the exit code."""
+    return _print_json(lambda: plan_rebuild(examine_host(settings)))
+
+
+def print_examination(settings: Settings) -> int:
+    """Print what has survived on this host as JSON, and return the exit code."""
+    return _print_json(lambda: examine(settings))
+
+
+def _print_json(read: Callable[[], Value]) -> int:
     try:
-        plan = plan_rebuild(examine_host(settings))
+        plan = read()
     except (BlixardError, OSError) as error:
         _print_stderr(f"blixardd: error: {error}")
         return 1

@@ -21,7 +21,10 @@ from blixard.model.volume import Volume
 
 
 class Site(NamedTuple):
-    """What holds for all VMs of one run. `recorded` has the UUIDs of the VMs in the state."""
+    """What holds for all VMs of one run. `recorded` has the UUIDs of the VMs in the state.
+
+    `is_limited` is true for a run that covers only some nodes, and so cannot give up a pool.
+    """
 
     level: int = 0
     members: Collection[str] = ()
@@ -29,6 +32,7 @@ class Site(NamedTuple):
     recorded: Collection[str] = ()
     hosts_are_off: bool = False
     deleted_vms: Collection[str] = ()
+    is_limited: bool = False
 
 
 class DiskSteps(NamedTuple):
@@ -54,9 +58,11 @@ def needs_failover(site: Site, vm: Vm) -> bool:
 def require_all_copies_known(site: Site, name: str) -> None:
     """Refuse to restore or start a VM that may have moved to a host which is still awaited."""
     if site.awaited_nodes and not site.hosts_are_off:
+        node = min(site.awaited_nodes)
+        option = f"--lost-node {node}" if site.is_limited else "--hosts-are-off"
         raise _error(
-            f"node {min(site.awaited_nodes)} has not returned, and may run VM {name} or have its "
-            "newest disks: join that node, or use --hosts-are-off"
+            f"node {node} has not returned, and may run VM {name} or have its "
+            f"newest disks: join that node, or use {option}"
         )
 
 
@@ -88,10 +94,8 @@ def obstacle(site: Site, vm: Vm, volumes: Iterable[Volume], pools: Iterable[Pool
         name = pool.spec.name
         problem = next((node.problem for node in pool.nodes if node.node == vm.node), "")
         if name in used and problem:
-            return (
-                f"pool {name} is not available on node {vm.node}: {problem}. If the pool is "
-                f"lost, use --lost-pool {name}"
-            )
+            remedy = "" if site.is_limited else f". If the pool is lost, use --lost-pool {name}"
+            return f"pool {name} is not available on node {vm.node}: {problem}{remedy}"
     is_stale = vm.status.unexamined or (
         site.level < REPORT_CAUSES_LEVEL and is_legacy_unexamined(vm.status.message, vm.node)
     )

@@ -88,9 +88,8 @@ def not_joined(facts: Facts) -> Iterator[Problem]:
             Severity.WARNING,
             summary=f"node {name} has not joined again since the cluster was recovered",
             detail=f"the node has the VMs {join_names(vms)}" if vms else "",
-            remedy=f"join the host again under the name {name}, with blixardd --rejoin: see "
-            "docs/operations/disaster-recovery.md. If the host is lost, recover its VMs and remove "
-            "the node: see docs/operations/lost-host.md",
+            remedy=f"join the host again under the name {name}, with blixardd --rejoin. If the "
+            "host is lost, recover its VMs and remove the node: see docs/operations/recovery.md",
         )
 
 

@@ -35,7 +35,7 @@ def no_quorum(facts: Facts) -> Iterator[Problem]:
         remedy = (
             "start the unreachable voters, or repair the network. They may have a quorum without "
             "this node, so run 'blixard status' there too. If they are lost for good, see "
-            "docs/operations/disaster-recovery.md"
+            "docs/operations/recovery.md"
         )
     yield Problem(
         kind=ProblemKind.NO_QUORUM,

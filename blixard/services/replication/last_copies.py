@@ -110,7 +110,7 @@ def check_lost_node_has_no_vms(state: ClusterState, node: str) -> None:
             Code.FAILED_PRECONDITION,
             f"only {node} has {data}. Bring the node back, or power off its host and fail over or "
             "restore each VM that you need: see 'blixard status' and "
-            "docs/operations/lost-host.md. Only then confirm that the data is lost",
+            "docs/operations/recovery.md. Only then confirm that the data is lost",
             field="data_lost",
             reason=Reason.NODE_HAS_VMS,
         )

@@ -1,4 +1,4 @@
-"""The steps of docs/operations/disaster-recovery.md for a node that has lost its Raft log."""
+"""A node that has lost its Raft log is removed and joins again, or is restored from a backup."""
 
 from __future__ import annotations
 

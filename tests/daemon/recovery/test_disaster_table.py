@@ -1,4 +1,4 @@
-"""Each row of the table in disaster-recovery.md, carried out with the commands that it links to.
+"""Each row of the table in recovery.md, carried out with the commands that it links to.
 
 A schedule backs up all VMs every few seconds and keeps one backup, so a backup of a wrong disk
 would displace the only good one. The playbook has its test in tests/system/lab.
@@ -7,7 +7,6 @@ would displace the only good one. The playbook has its test in tests/system/lab.
 from __future__ import annotations
 
 import shutil
-import subprocess
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon.cluster.timekeeping import unix_ms
-from blixard.hypervisor.fake.content import DiskContent
 from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.operated import WAIT_SECONDS, OperatedCluster, write_texts
 from tests.support.clusters.seed_node import free_address
@@ -101,14 +99,6 @@ class Site:
         await self.cluster.until_cleared(problem)
 
 
-def convert_to_qcow2(volume: Path) -> None:
-    """Give a fake volume the real format, which an adoption checks."""
-    disk, raw = DiskContent(volume), volume.with_suffix(".raw")
-    raw.write_bytes(disk.read(0, disk.size_bytes))
-    subprocess.run(["qemu-img", "convert", "-f", "raw", "-O", "qcow2", raw, volume], check=True)
-    raw.unlink()
-
-
 async def lose_node(site: Site, blocks: list[str]) -> None:
     await site.cluster.lose("node3")
     await run_blocks(site.cluster, *blocks)
@@ -122,15 +112,17 @@ async def lose_vm_storage(site: Site, blocks: list[str]) -> None:
     await run_blocks(site.cluster, *blocks)
 
 
+async def lose_system_disk(site: Site, blocks: list[str]) -> None:
+    await site.cluster.lose("node3")
+    await site.cluster["node3"].reinstall()
+    await run_blocks(site.cluster, *blocks)
+
+
 async def lose_one_log(site: Site, blocks: list[str]) -> None:
-    cluster, (leave, *adoption) = site.cluster, blocks
-    await cluster.lose("node3")
+    await site.cluster.lose("node3", guests_survive=True)
     site.destroy_log("node3")
-    site.write_unsaved("web1")
-    convert_to_qcow2(site.files["web1"][1])
-    await run_blocks(cluster, leave)
-    await cluster.join("node3")
-    await run_blocks(cluster, *adoption)
+    site.write_unsaved(*site.data)
+    await run_blocks(site.cluster, *blocks)
 
 
 async def lose_all_logs(site: Site, blocks: list[str]) -> None:
@@ -162,8 +154,9 @@ async def lose_quorum_permanently(site: Site, blocks: list[str]) -> None:
     await site.power_off("node2", "node3")
     site.write_unsaved("app1")
     await run_blocks(site.cluster, *blocks)
-    *failover, removal = command_blocks("lost-host.md#recover-the-vms-and-remove-the-node")
-    await run_blocks(site.cluster, *failover, removal, removal.replace("node3", "node2"))
+    *failover, removal = command_blocks("recovery.md#recover-the-vms-and-remove-the-node")
+    both = [block.replace("node3", "node3 --lost-node node2") for block in failover]
+    await run_blocks(site.cluster, *both, removal, removal.replace("node3", "node2"))
 
 
 async def change_all_addresses(site: Site, blocks: list[str]) -> None:
@@ -207,23 +200,25 @@ async def rebuild_site(site: Site, options: str = "") -> None:
 
 SCENARIOS: dict[str, Callable[[Site, list[str]], Awaitable[None]]] = {
     "fewer than half of the voters": lose_node,
-    "a node whose VMs have only backups": lose_node,
+    "the system disk of one node": lose_system_disk,
     "the VM storage of a node that is still reachable": lose_vm_storage,
     "the Raft log of one node": lose_one_log,
     "the Raft log of every node": lose_all_logs,
     "the quorum, temporarily": lose_quorum_temporarily,
     "the quorum, permanently": lose_quorum_permanently,
     "nothing, but all hosts have new addresses": change_all_addresses,
-    "all hosts, but not Ceph or the file server": lose_all_hosts,
+    "all hosts, but not their pools": lose_all_hosts,
     "all hosts and their storage": lose_all_hosts_and_storage,
 }
-"""By the row's first column. A scenario gets the command blocks to which its row links."""
+"""By the row's second column. A scenario gets the command blocks to which its row links."""
+POOL_ROWS = {"the drive of a pool", "the newest writes to a pool or a host"}
+"""The rows that need a local pool, which test_host_failures.py covers."""
 
 
 def test_each_row_has_a_scenario_and_commands() -> None:
     rows = table_rows()
-    assert rows.keys() == SCENARIOS.keys()
-    assert all(map(command_blocks, rows.values()))
+    assert rows.keys() == SCENARIOS.keys() | POOL_ROWS
+    assert all(command_blocks(rows[row]) for row in SCENARIOS)
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 import pytest
 
 LARGER_WITH_LONG = (
+    "tests/daemon/recovery/test_host_failures.py",
     "tests/schema/test_model_matches_proto.py",
     "tests/system/faults/test_faults.py::test_fault[volume-killed]",
     "tests/system/permissions/test_decision_table.py",

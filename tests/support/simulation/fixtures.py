@@ -36,7 +36,8 @@ def pytest_asyncio_loop_factories(
     is_real = any(map(item.get_closest_marker, ("long", "real_time")))
     if is_real or "new_cluster" not in item.fixturenames:
         return real
-    return {"simulated": VirtualLoop} | (real if config.getoption("--long") else {})
+    is_repeated = config.getoption("--long") and not item.get_closest_marker("virtual_time")
+    return {"simulated": VirtualLoop} | (real if is_repeated else {})
 
 
 @pytest.fixture

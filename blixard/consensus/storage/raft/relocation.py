@@ -41,7 +41,7 @@ def check_segments_present(directory: Path) -> None:
             Code.FAILED_PRECONDITION,
             f"the Raft log is in {entries.readlink()}, which does not exist: mount the disk that "
             f'holds {entries.readlink().parent}. If that disk is lost, see "A node has lost its '
-            'Raft log" in docs/operations/disaster-recovery.md',
+            'Raft log" in docs/operations/recovery.md',
         )
 
 

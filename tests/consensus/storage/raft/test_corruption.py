@@ -88,7 +88,7 @@ def test_corrupt_synced_data_is_reported_with_file_offset_and_remedy(root: Path)
     assert error.code is Code.INTERNAL
     text = str(error)
     assert f"{path}, offset {SEGMENT_START_BYTES}" in text
-    for advice in ("remove this node", "move the directory", "join again", "backup", "new ID"):
+    for advice in ("replacement token", "move the directory", "join again", "backup", "new ID"):
         assert advice in text
 
 

@@ -1,10 +1,9 @@
 ---
-# Runs on the first host.
+# Runs on the first host. The role recover also uses these tasks.
 - name: Join one host
   environment: "{{ blixard_settings | default({}) | blixard.core.host_environment }}"
   vars:
     ansible_pipelining: true # keeps the token out of temporary files
-    blixard_rebuild_own: "{{ hostvars[blixard_rebuild_joiner].blixard_rebuild_plan }}"
     blixard_rebuild_members: "{{ (blixard_rebuild_cluster.stdout | from_json).members }}"
   block:
     - name: Wait until the members have caught up
@@ -15,20 +14,15 @@
       until: >-
         blixard_rebuild_cluster.rc == 0
         and blixard_rebuild_members | selectattr('leads') | selectattr('address') | list | length > 0
-        and blixard_rebuild_members | rejectattr('name', 'eq', blixard_rebuild_own.node)
+        and blixard_rebuild_members | rejectattr('name', 'eq', blixard_rebuild_node)
             | selectattr('state', 'in', ['joining', 'catching_up']) | list | length == 0
       retries: 120
       delay: 1
 
     - name: Create an enrolment token for the host's former role
       ansible.builtin.command:
-        argv: [blixard, cluster, token, create, --quiet, --ttl, 15m, --role, "{{ blixard_rebuild_role }}"]
-      vars:
-        blixard_rebuild_role: >-
-          {{ blixard_rebuild_first.members[blixard_rebuild_own.node]
-             | default(blixard_rebuild_own.members[blixard_rebuild_own.node])
-             | default('voter' if hostvars[blixard_rebuild_joiner].blixard_witness | default(false) | bool
-                       else 'learner') }}
+        argv: >-
+          {{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + blixard_rebuild_token_options }}
       register: blixard_rebuild_token
       changed_when: true
       failed_when: false

@@ -1,0 +1,4 @@
+---
+galaxy_info:
+  standalone: false
+  description: Examines the hosts after a failure, and chooses the recovery that loses least
