@@ -16,32 +16,39 @@ from tests.support.waiting import wait_until
 def test_pool_is_imported_and_orphans_are_adopted_or_deleted(
     task: Task, daemon: DaemonProcess, tmp_path: Path
 ) -> None:
-    path, saved = tmp_path / "fast", tmp_path / "saved"
+    path, saved = tmp_path / "former", tmp_path / "saved"
     path.mkdir()
-    create_pool = partial(task, "pool", name="fast", path=str(path), plain_directory=True)
+    create_pool = partial(task, "pool", name="former", path=str(path), plain_directory=True)
     assert "warnings" not in create_pool()
     with Client(daemon.endpoint) as client:
-        client.create_volume("data", 1, pool="fast")
-        wait_until(lambda: client.volume("data").seen_mib, "the volume exists")
+        client.create_volume("survivor", 1, pool="former")
+        wait_until(lambda: client.volume("survivor").seen_mib, "the volume exists")
         wait_until(lambda: list(path.glob("*/descriptions/*.json")), "the volume is described")
         shutil.copytree(path, saved)
-        client.delete_volume("data")
-        wait_until(lambda: not client.pool("fast").disks, "the pool is empty")
-        client.delete_pool("fast")
+        client.delete_volume("survivor")
+        wait_until(lambda: not client.pool("former").disks, "the pool is empty")
+        client.delete_pool("former")
     shutil.copytree(saved, path, dirs_exist_ok=True)
     assert "already has 1 disk of another pool" in create_pool()["warnings"][0]
 
-    import_pool = partial(task, "pool_import", name="fast")
-    assert [volume["name"] for volume in import_pool(check=True)["volumes"]] == ["data"]
+    import_pool = partial(task, "pool_import", name="former")
+    assert [volume["name"] for volume in import_pool(check=True)["volumes"]] == ["survivor"]
     assert "another cluster may still use" in import_pool(fails=True)["msg"]
     assert [import_pool(old_cluster_is_off=True)["changed"] for _ in range(2)] == [True, False]
 
     (volume,) = path.glob("*/volumes/*.qcow2")
     for state in ("adopted", "absent"):
         shutil.copy(volume, volume.with_stem(str(uuid4())))
-        (entry,) = task("unused_data_info", pool="fast")["entries"]
+        (entry,) = task("unused_data_info", pool="former")["entries"]
         change = partial(task, "unused_data", node=entry["node"], id=entry["id"], state=state)
         preview, done, repeated = (change(check=check) for check in (True, False, False))
         assert (preview["changed"], done["changed"], repeated["changed"]) == (True, True, False)
         assert preview["diff"] == done["diff"]
     assert len(list(path.glob("*/volumes/*.qcow2"))) == 2
+
+    with Client(daemon.endpoint) as client:  # Other tests use the same daemon.
+        for listed in client.volumes():
+            if listed.pool == "former":
+                client.delete_volume(listed.name)
+        wait_until(lambda: not client.pool("former").disks, "the pool is empty")
+        client.delete_pool("former")
