@@ -53,7 +53,7 @@
         boot-<epoch>.state     copies of the files that a host needs in order to take over the
         snapshots-<epoch>.state  disk; see blixard.reconcile.vm.takeover
       volumes/<uuid>.qcow2     a volume
-      images/<sha256>          a copy of an image; see blixard.reconcile.pools.image_copies
+      images/<sha256>          a copy of an image; see blixard.reconcile.vm.image_copies
       standby/<uuid>/          a replica, in a local pool; see blixard.replication.locations
       descriptions/            the records of the pool's root disks and volumes
       captures/                the same files as in <data>, for the pool's disks

@@ -33,9 +33,9 @@ from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.access import HungPoolError
-from blixard.reconcile.pools.image_copies import ImageCopier
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.image_copies import ImageCopier
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.pools.disks import disks_of

@@ -9,8 +9,8 @@ from msgspec import UNSET
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.replicated.records import VmRecord
-from blixard.reconcile.pools.image_copies import load_image
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.image_copies import load_image
 from blixard.reconcile.vm.image_progress import ImageProgressReporter, ReportCallback
 
 

@@ -111,7 +111,9 @@ async def _plan(
         former = described.volumes[0] if described and described.volumes else None
         state, node = node_ctx.state, node_ctx.node
         return plans.plan_volume(state, node, disk, former, request.new_name), moves
-    vm = described and (described.deleted.vm if described.deleted else described.vm)
+    vm: VmRecord | None = None
+    if described is not None:
+        vm = described.deleted.vm if described.deleted else described.vm
     attached = {each.volume for each in vm.spec.disks} if vm else set()
     for snapshot in vm.kept_snapshots if vm else ():
         check_snapshot_name(snapshot.name)  # The name becomes part of a path.

@@ -17,8 +17,8 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.trash import TrashKind, TrashState
 from blixard.reconcile.deletion.guest_data import GuestData
-from blixard.reconcile.pools.image_copies import remove_unused_copies
 from blixard.reconcile.unused.finder import Finder, UnrecordedData
+from blixard.reconcile.vm.image_copies import remove_unused_copies
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.replicas import check_local_node

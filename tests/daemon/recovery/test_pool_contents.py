@@ -14,7 +14,7 @@ from tests.support.storage.local_pool import (
     pool_layout,
 )
 
-COPIES = "blixard.reconcile.pools.image_copies"
+COPIES = "blixard.reconcile.vm.image_copies"
 
 
 @pytest.fixture(autouse=True)

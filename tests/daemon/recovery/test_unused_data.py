@@ -24,7 +24,7 @@ from tests.support.storage.local_pool import (
 
 @pytest.fixture(autouse=True)
 def _short_intervals(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("blixard.reconcile.pools.image_copies.INTERVAL_SECONDS", 0.1)
+    monkeypatch.setattr("blixard.reconcile.vm.image_copies.INTERVAL_SECONDS", 0.1)
     monkeypatch.setattr("blixard.reconcile.host.stray_loop.RETRY_SECONDS", 0.1)
 
 
