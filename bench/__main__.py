@@ -28,6 +28,7 @@ BENCHMARKS: Mapping[str, str] = {
     "ansible_200": "bench.ansible.bulk",
     "api": "bench.services.api",
     "backup": "bench.data_protection.backup",
+    "bulk_jobs": "bench.data_protection.bulk_jobs",
     "cli": "bench.services.cli",
     "convert": "bench.images.convert",
     "daemon": "bench.services.startup",

@@ -18,6 +18,7 @@ from functools import cache
 TCP_NOTSENT_LOWAT: int = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
 
 _MFD_CLOEXEC = 1
+_SYNC_FILE_RANGE_WAIT_BEFORE, _SYNC_FILE_RANGE_WRITE = 1, 2
 # glibc wraps these calls only since version 2.36. The numbers differ only on Alpha and MIPS.
 _SYS_PIDFD_SEND_SIGNAL = 424
 _SYS_PIDFD_OPEN = 434
@@ -62,6 +63,16 @@ def copy_file_range(source_fd: int, target_fd: int, count: int, offset: int) -> 
             return _checked(_libc().copy_file_range(*source, *target, ctypes.c_size_t(count), 0))
         except InterruptedError:
             continue
+
+
+def write_back(fd: int) -> None:
+    """Wait for the file's pages that are being written, and then start writing its dirty pages.
+
+    This gives no durability guarantee; see sync_file_range(2).
+    """
+    whole_file = (ctypes.c_int64(0), ctypes.c_int64(0))
+    flags = _SYNC_FILE_RANGE_WAIT_BEFORE | _SYNC_FILE_RANGE_WRITE
+    _checked(_libc().sync_file_range(fd, *whole_file, flags))
 
 
 def release_free_memory() -> None:

@@ -19,6 +19,7 @@ from blixard.backups.store_io.tasks import (
     TASK_CHUNKS,
     DropBlocks,
 )
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.checkpoints import (
     BLOCK_BYTES,
     DiskReader,
@@ -86,6 +87,14 @@ class DiskCopy:
                 length = min(extent.length, base_bytes - extent.offset)
                 self._mark_dirty(extent._replace(length=length))
 
+    def dirty_extents(self) -> list[Extent]:
+        """Return the blocks that are still to read. Slow for a large disk."""
+        return [
+            Extent((list_index * LIST_BLOCKS + first) * BLOCK_BYTES, count * BLOCK_BYTES)
+            for list_index, (data, _) in self._dirty.items()
+            for first, count in _runs(data)
+        ]
+
     async def copy_dirty(
         self,
         list_index: int,
@@ -105,9 +114,13 @@ class DiskCopy:
             new = await handle.run(
                 lambda store: contents.update_block_list(store.chunks, old, blocks, zeros)
             )
+        await reader.release([Extent(*each) for each in ranges.values()])
         self._lists[list_index] = new
         del self._dirty[list_index]
-        on_read(sum(length for _, length in ranges.values()))
+        read_bytes = sum(length for _, length in ranges.values())
+        on_read(read_bytes)
+        # Wait after the copy, so that a session makes progress even if it is preempted meanwhile.
+        await current_job().advance(read_bytes)
 
     def _mark_dirty(self, extent: Extent) -> None:
         block, end = (

@@ -21,6 +21,7 @@ class RawFile:
     def __init__(self, fd: int) -> None:
         self._descriptor = SharedDescriptor(fd)
         self.size_bytes = os.fstat(fd).st_size
+        self.path = Path(f"/proc/self/fd/{fd}")
 
     @classmethod
     async def open(cls, path: Path, flags: int) -> RawFile:

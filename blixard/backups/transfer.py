@@ -11,6 +11,7 @@ from blixard.backups.manifest import StoredContent
 from blixard.backups.raw_file import RawFile
 from blixard.backups.reading import ContentReader, Run, windows
 from blixard.backups.store_handle import OpenStore, StoreHandle
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.model.base import Value
 
@@ -109,6 +110,7 @@ class Transfer:
             data_bytes = sum(run.length for run in runs if run.data is not None)
             self._data_bytes += data_bytes
             self._on_written(data_bytes)
+            await current_job().advance(data_bytes)
             if self._data_bytes - self._saved_bytes >= CHECKPOINT_BYTES:
                 await self._save_checkpoint()
 

@@ -509,6 +509,29 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     ] = 20
 
 
+class Bulk(msgspec.Struct, frozen=True, kw_only=True):
+    """Bulk jobs: backups, restores, clones, disk moves and replication."""
+
+    max_mib_per_second: Annotated[
+        int,
+        _meta(
+            "Rate limit that all bulk jobs of this node share. Replication gets at least half of "
+            "the rate when it needs that much. 0: no limit.",
+            unit="MiB/s",
+            ge=0,
+            le=1_000_000,
+        ),
+    ] = 0
+    scratch_dir: Annotated[
+        str,
+        _meta(
+            "Existing directory for scratch space, which holds the blocks that a guest overwrites "
+            "before a backup or replication has read them. Empty: /var/lib/libvirt/qemu.",
+            form="path?",
+        ),
+    ] = ""
+
+
 class Vm(msgspec.Struct, frozen=True, kw_only=True):
     """The hypervisor and network settings for this node's VMs."""
 
@@ -929,6 +952,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     migration: Migration = Migration()
     images: Images = Images()
     backup: Backup = field(default_factory=Backup)
+    bulk: Bulk = Bulk()
     vm: Vm = Vm()
     ha: Ha = Ha()
     consensus: Consensus = Consensus()

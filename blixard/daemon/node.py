@@ -26,6 +26,7 @@ from blixard.daemon.host.systemd import notify
 from blixard.daemon.telemetry.audit_writer import AuditWriter
 from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.daemon.telemetry.consensus_metrics import MeteredConsensus
+from blixard.hypervisor.bulk.budget import BulkBudget
 from blixard.model.data_version import DataVersion
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
@@ -81,6 +82,10 @@ class Node:
         self.not_ready_reason = "starting"
         self.data_dir = Path(settings.node.data_dir)
         self.metrics = Metrics(version=__version__, node=settings.node.name)
+        self.bulk = BulkBudget(
+            settings.bulk.max_mib_per_second * MIB, self.metrics.bulk.count_copied
+        )
+        self.metrics.bulk.limit.set(self.bulk.rate.bytes_per_second)
         self.clocks = make_clocks(settings, now_ms, lambda: self.state)
         self.audit = AuditTrail(
             self.data_dir / "audit", keep_bytes=settings.audit.keep_mb * MIB or None

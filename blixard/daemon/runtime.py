@@ -231,6 +231,7 @@ class NodeRuntime:
                 now_ms=node.clocks.now_ms,
                 log_position=node.log_position,
                 stores=backups,
+                bulk=node.bulk,
                 images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,
                 captures=lambda: self._guest_ports().captures,

@@ -30,6 +30,7 @@ from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.balancing_metrics import BalancingMetrics
+from blixard.observability.bulk_metrics import BulkMetrics
 from blixard.observability.drill_metrics import DrillMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
@@ -125,6 +126,7 @@ class Metrics:
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.drills = DrillMetrics(self.registry)
         self.pools = PoolMetrics(self.registry)
+        self.bulk = BulkMetrics(self.registry)
         self.trash = TrashMetrics(self.registry)
         self.problems = ProblemMetrics(self.registry)
         self.internal_errors = InternalErrors(self.registry)

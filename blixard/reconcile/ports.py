@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from blixard.aiokit.watermark import Watch
+from blixard.hypervisor.bulk.budget import BulkBudget
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
@@ -75,6 +76,7 @@ class ReconcilePorts:
     security_group_notes: dict[str, str] = field(default_factory=dict)
     before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
     replica_checkpoints: dict[tuple[str, str], str] = field(default_factory=dict)
+    bulk: BulkBudget = field(default_factory=BulkBudget)
     vm_locks: VmLocks = field(default_factory=VmLocks)
     pending_changes: PendingChanges = field(default_factory=PendingChanges)
     fencing: Fencing = field(default_factory=NoFencing)

@@ -19,6 +19,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import BulkJob, current_job
+from blixard.hypervisor.bulk.space import describe_claims
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.check import QUICK_CHECK_BYTES
@@ -84,6 +86,7 @@ class CheckpointWriter:
         else:
             await self._disks.write(piece, data)
         self.written_extents[piece.disk] += piece.extents
+        await current_job().advance(len(data))
 
 
 class Replica:
@@ -225,8 +228,12 @@ class Replica:
             delta = index.arriving.delta
         writer = DeltaWriter(self.directory, delta)
         try:
-            await in_thread(partial(self._prepare, point, plan, delta_disks, boot))
-            async with self.disks.open_disks(point) as disks:
+            job = current_job()
+            await in_thread(partial(self._prepare, point, plan, delta_disks, boot, job))
+            async with (
+                self.disks.open_disks(point) as disks,
+                job.writing(self.directory / delta.file),
+            ):
                 for key in point.disks.keys() - delta_disks:
                     await disks.writer(key)  # create the file even for an empty disk
                 checkpoint_writer = CheckpointWriter(point, delta_disks, disks, writer)
@@ -282,6 +289,8 @@ class Replica:
                     if file in files:  # otherwise the disk has since been replaced or removed
                         await disks.write(piece, data)
                     on_progress(len(data))
+                    # The rate limit must not delay a failover, which waits for this merge.
+                    await current_job().write_back(len(data))
         await in_thread(partial(self.record_stamps, files))
         if index.deltas:
             await self.save(replace(index, deltas=()))
@@ -321,13 +330,16 @@ class Replica:
         plan: Mapping[str, list[Extent]],
         delta_disks: set[str],
         boot: bytes,
+        job: BulkJob,
     ) -> None:
         self._make_directory()
-        self._check_free_space(plan, delta_disks)
+        self._check_free_space(plan, delta_disks, job)
         if point.boot_file not in self.index.files:
             write_private(self.directory / point.boot_file, boot)
 
-    def _check_free_space(self, plan: Mapping[str, list[Extent]], delta_disks: set[str]) -> None:
+    def _check_free_space(
+        self, plan: Mapping[str, list[Extent]], delta_disks: set[str], job: BulkJob
+    ) -> None:
         """Check free space. Data that goes to a delta counts twice, because merging copies it."""
         needed = sum(
             extent.length * (2 if key in delta_disks else 1)
@@ -339,11 +351,12 @@ class Replica:
         reserve = min(RESERVE_BYTES, stats.f_blocks * stats.f_frsize // 50)
         reserve += sum(delta.length for delta in self.index.deltas)
         free = max(stats.f_bavail * stats.f_frsize - reserve, 0)
-        if needed > free:
+        claimed = job.claim(self.directory.stat().st_dev, needed, free)
+        if needed + claimed > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"not enough free space for the replica: the changes need {format_bytes(needed)} "
-                f"in {self.directory.parent}",
+                f"in {self.directory.parent}{describe_claims(claimed)}",
             )
 
     def _clean_up(self) -> None:

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.checkpoints import (
     CheckpointBackend,
     CheckpointExport,
@@ -241,6 +242,8 @@ async def _send_all(
             await connection.send(piece, data, timeout_seconds=STALL_SECONDS)
 
     remaining_bytes = sum(map(_data_bytes, plan.extents.values()))
+    for key, parts in plan.extents.items():
+        await disks[key].keep_only(parts)
     await connection.send(plan, boot_state, timeout_seconds=STALL_SECONDS)
     ready: tuple[Piece, bytes] | None = None
     for key, parts in plan.extents.items():
@@ -283,9 +286,10 @@ async def _read_piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[
     async def read(extent: Extent) -> tuple[Extent, bytes]:
         return extent, b"" if extent.zero else await disk.read(extent.offset, extent.length)
 
-    return await in_thread(
-        partial(pieces.build_piece, key, await asyncio.gather(*map(read, batch)))
-    )
+    blocks = await asyncio.gather(*map(read, batch))
+    await disk.release(batch)
+    await current_job().advance(_data_bytes(batch))
+    return await in_thread(partial(pieces.build_piece, key, blocks))
 
 
 def _start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:

@@ -116,6 +116,7 @@ class Sandbox:
         limits: Limits = Limits(),
         environment: Mapping[str, str] | None = None,
         on_output: Callable[[bytes], None] | None = None,
+        on_start: Callable[[int], None] = lambda pid: None,
         stdin: int = asyncio.subprocess.DEVNULL,
     ) -> RunResult:
         """Run a program to completion. Cancellation kills the program and waits for its exit.
@@ -123,6 +124,7 @@ class Sandbox:
         :param fds: descriptors that the program inherits under the same numbers; `fd_path` returns
             their paths. Opening such a path requires access to the file, but not to its directory.
         :param on_output: called with the program's output as it arrives.
+        :param on_start: called with the program's process ID.
         :raises FileNotFoundError: if the program, setpriv or prlimit is not installed.
         :raises TimeoutError: if the wall-clock limit is exceeded. The program has been killed.
         """
@@ -139,6 +141,7 @@ class Sandbox:
         )
         assert process.stdout is not None and process.stderr is not None
         try:
+            on_start(process.pid)
             async with asyncio.timeout(limits.wall_seconds), asyncio.TaskGroup() as group:
                 output = group.create_task(
                     _read_tail(process.stdout, limits.output_bytes, on_output)

@@ -132,6 +132,7 @@ async def test_kept_files_do_not_block_a_restore_that_needs_their_space(
         content.write(disk(node), BLOCK, seeded_bytes("newer"))
         backup = await back_up(node)
     monkeypatch.setattr(restore_files, "free_bytes", lambda path: BLOCK)
+    monkeypatch.setattr(restore_files, "reserve_bytes", lambda *_: 0)
     await restore(node, new_name="back", backup=backup.id, dry_run=True)
     assert has_staged_files(node)
     await restore(node, new_name="back", backup=backup.id)

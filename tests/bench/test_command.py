@@ -109,6 +109,7 @@ IN_EVERY_RUN = {"raft_log"}
 DIAGNOSTIC = {"api", "quic_bulk", "raft_log"}
 # These run only once: they measure bytes, which hardly vary, or they take minutes.
 ONCE = {
+    "bulk_jobs",
     "live_restore",
     "ansible_200",
     "delta",
@@ -129,6 +130,7 @@ NEEDS = {
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
         for program in ("casync", "zsync", "rsync", "debootstrap")
     ],
+    "bulk_jobs": [pytest.mark.libvirt],
     "guest_io": [pytest.mark.libvirt],
     "live_restore": [pytest.mark.libvirt],
     "rbd": [pytest.mark.libvirt],

@@ -9,7 +9,12 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Backend, Domain
-from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, CheckpointExport, DiskReader
+from blixard.hypervisor.contract.checkpoints import (
+    BLOCK_BYTES,
+    CheckpointExport,
+    DiskReader,
+    Extent,
+)
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.rbd_names import is_rbd
@@ -102,6 +107,8 @@ class CheckpointMirror:
             mirrored[offset : offset + length] = (
                 bytes(length) if zero else await disk.read(offset, length)
             )
+            await disk.release([Extent(offset, length, zero)])
 
+        await disk.keep_only(disk.extents)
         await asyncio.gather(*(read(*part) for part in extents.split_for_reading(disk.extents)))
         return mirrored

@@ -281,6 +281,7 @@ class FakeHost(Host):
 
 class LibvirtHost(Host):
     libvirt_directory = Path("/var/lib/libvirt")
+    scratch_directory: Path | None = None
     uri = LIBVIRT_URI
 
     def make_backend(self) -> Backend:
@@ -292,6 +293,7 @@ class LibvirtHost(Host):
             uri=self.uri,
             networks=self.networks,
             directory=self.libvirt_directory,
+            scratch_directory=self.scratch_directory,
         )
 
     async def live_disks(self, domain: Domain) -> list[str]:

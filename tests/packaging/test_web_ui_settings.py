@@ -40,6 +40,8 @@ HOSTS = {
         "blixard_oidc_groups": ["cn=ops,dc=example=admin"],
         "blixard_backup_keys": {"nas": BACKUP_KEY},
         "blixard_backup_buckets": {"offsite": BUCKET},
+        "blixard_bulk_mib_per_second": "200",
+        "blixard_scratch_dir": "/srv/scratch",
         "blixard_settings": {"oidc": {"label": "Example"}, "backup": {"stores": {"nas": "/mnt/a"}}},
     },
     "witness": {"blixard_witness": True, "blixard_backup_keys": {"nas": BACKUP_KEY}},
@@ -99,6 +101,7 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
 
     settings = load(tmp_path / "configured.toml", {}, {}).settings
     assert settings.backup.keys == {"nas": f"{tmp_path}/keys/nas.key"}
+    assert (settings.bulk.max_mib_per_second, settings.bulk.scratch_dir) == (200, "/srv/scratch")
     assert load_cipher(tmp_path / "keys/nas.key").key_id
     bucket = read_bucket_file(Path(settings.backup.buckets["offsite"]))
     assert (bucket.access_key_id, bucket.secret_access_key) == ("1234", BUCKET["secret_access_key"])

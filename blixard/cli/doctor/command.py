@@ -127,7 +127,10 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         system=await asyncio.to_thread(gather.system),
         guest_logs=await asyncio.to_thread(guest_logs.gather),
         networks=await asyncio.to_thread(network_facts, settings),
-        scratch_free_bytes=await asyncio.to_thread(scratch_space.free_bytes),
+        scratch_dir=settings.bulk.scratch_dir,
+        scratch_free_bytes=await asyncio.to_thread(
+            scratch_space.free_bytes, settings.bulk.scratch_dir
+        ),
         native_tls=await asyncio.to_thread(native_tls.gather, settings),
         guard=await asyncio.to_thread(guard.gather, settings),
         direct_disks=await asyncio.to_thread(disk_cache.gather),

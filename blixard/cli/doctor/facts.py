@@ -300,6 +300,7 @@ class Facts:
     system: System
     guest_logs: GuestLogs = GuestLogs()
     networks: NetworkFacts = NetworkFacts()
+    scratch_dir: str = ""
     scratch_free_bytes: int | None = None
     native_tls: NativeTlsFacts | None = None
     guard: GuardFacts | None = None

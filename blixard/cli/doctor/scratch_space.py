@@ -1,7 +1,7 @@
 """Checks the free space for scratch files.
 
 A backup or replication reads a running guest's disks as they were when it began. Before the guest
-overwrites a block during that time, QEMU saves the block's old content to a scratch file.
+overwrites a block that is still to be read, QEMU saves the block's old content to a scratch file.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ DIRECTORY = "/var/lib/libvirt/qemu"
 LOW_BYTES = 10 << 30
 
 
-def free_bytes() -> int | None:
+def free_bytes(configured: str) -> int | None:
     """Return the scratch directory's free space, or None if it is inaccessible. Blocking."""
     try:
-        return shutil.disk_usage(DIRECTORY).free
+        return shutil.disk_usage(configured or DIRECTORY).free
     except OSError:
         return None
 
@@ -31,7 +31,7 @@ def check_scratch_space(facts: Facts) -> Iterator[Finding]:
     free = facts.scratch_free_bytes
     if free is None or facts.requirements.backend != "libvirt":
         return
-    shown = f"{DIRECTORY}: {free / (1 << 30):.1f} GiB free"
+    shown = f"{facts.scratch_dir or DIRECTORY}: {free / (1 << 30):.1f} GiB free"
     if free >= LOW_BYTES:
         yield Finding(check="scratch", level=Level.OK, message=shown)
     else:
@@ -39,6 +39,6 @@ def check_scratch_space(facts: Facts) -> Iterator[Finding]:
             check="scratch",
             level=Level.WARN,
             message=f"{shown}; a backup or replication fails if the guest overwrites more "
-            "while it runs",
-            remedy="free some space, or mount a larger file system there while no guest is running",
+            "of the blocks that are still to be read",
+            remedy="free some space, or set bulk.scratch_dir to a larger file system",
         )

@@ -49,6 +49,7 @@ async def make_backend(
         uri=settings.vm.libvirt_uri,
         networks=configured_networks(settings),
         clock_trusted=is_clock_trusted,
+        scratch_directory=Path(settings.bulk.scratch_dir) if settings.bulk.scratch_dir else None,
     )
 
 

@@ -131,6 +131,7 @@ class VmLoops:
                 layout, backend, images.path, promotion_policy, pools.find_layout
             ),
             gate=gate,
+            bulk=node.bulk,
             fencing=fencing,
             live_copies=self._live_copies,
         )

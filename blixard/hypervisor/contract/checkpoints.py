@@ -90,9 +90,22 @@ class DiskReader(Protocol):
         """The extents to read, sorted and non-overlapping."""
 
     async def read(self, offset: int, length: int) -> bytes:
-        """Read up to READ_BYTES_MAX from any part of the disk. Calls may run concurrently.
+        """Read up to READ_BYTES_MAX from any part of the disk that has not been released.
 
-        Raises CONFLICT once the session has ended, because it was preempted or the guest stopped.
+        Calls for different ranges may run concurrently. Raises CONFLICT once the session has ended,
+        because it was preempted, the guest stopped, or the scratch space failed.
+        """
+
+    async def keep_only(self, needed: Sequence[Extent]) -> None:
+        """Release all blocks except the data extents in `needed`. Call this before the first read.
+
+        Until a block is released, a guest's write to the block costs a copy to scratch space.
+        """
+
+    async def release(self, finished: Sequence[Extent]) -> None:
+        """Release the sorted extents that have been read, and all blocks between them.
+
+        The data that was read is valid only if this call succeeds. Raises the errors of `read`.
         """
 
     def lend(self) -> AbstractContextManager[LentConnection | None]:

@@ -15,6 +15,8 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import current_job
+from blixard.hypervisor.bulk.space import describe_claims
 from blixard.hypervisor.contract.backend import Domain, ProgressCallback
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.contract.snapshots import check_snapshot_name
@@ -70,19 +72,20 @@ def allocated_bytes(path: Path) -> int:
 def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> None:
     """Raise RESOURCE_EXHAUSTED unless `needed_bytes` fit and leave `reserve_bytes` free.
 
-    This call blocks.
+    Otherwise, claim the space for the current job. This call blocks.
 
     Free space is checked before copying. If a copy filled the host's file system, the guests with
     disks on that file system would pause.
     """
     stats = os.statvfs(directory)
     free = stats.f_bavail * stats.f_frsize
-    if free < needed_bytes + reserve_bytes:
+    claimed = current_job().claim(directory.stat().st_dev, needed_bytes, free - reserve_bytes)
+    if free < needed_bytes + reserve_bytes + claimed:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
             f"not enough free space to copy the disks: {-(-needed_bytes // _MIB)} MiB more are "
             f"needed, {free // _MIB} MiB are free in {directory}, and {reserve_bytes // _MIB} MiB "
-            "must remain free",
+            f"must remain free{describe_claims(claimed)}",
         )
 
 

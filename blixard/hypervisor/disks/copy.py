@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from blixard import syscalls
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sparse import data_extents
+from blixard.hypervisor.bulk.budget import WRITEBACK_BYTES, BulkJob, current_job
+from blixard.hypervisor.bulk.space import describe_claims
 from blixard.hypervisor.contract.backend import Domain, Overlay, ProgressCallback
 from blixard.hypervisor.host.files import (
     PRIVATE_MODE,
@@ -25,7 +27,7 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.model.errors import BlixardError, Code
 
-SLICE_BYTES = 32 << 20
+SLICE_BYTES = WRITEBACK_BYTES
 """The amount copied between two checks for cancellation."""
 _FICLONE = 0x40049409  # linux/fs.h: _IOW(0x94, 9, int)
 _NO_RANGE_COPY = frozenset({errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL})
@@ -83,14 +85,20 @@ async def copy_file(
     source: Path, target: Path, on_progress: ProgressCallback, *, expect_unchanged: bool = True
 ) -> bool:
     """Copy a file with FileCopier. If `on_progress` cancels, remove the copy and return False."""
+    job = current_job()
     copier = await in_thread(
-        lambda: FileCopier(source, target, expect_unchanged=expect_unchanged),
+        lambda: FileCopier(source, target, expect_unchanged=expect_unchanged, job=job),
         undo=FileCopier.discard,
     )
     try:
-        while await in_thread(copier.step):
-            if not await on_progress(copier.done_bytes, copier.total_bytes):
-                return False
+        async with job.writing(partial_path(target)):
+            has_more = True
+            while has_more:
+                done_bytes = copier.done_bytes
+                has_more = await in_thread(copier.step)
+                await job.advance(copier.done_bytes - done_bytes)
+                if has_more and not await on_progress(copier.done_bytes, copier.total_bytes):
+                    return False
         await in_thread(copier.finish)
         return True
     finally:
@@ -105,10 +113,19 @@ class FileCopier:
 
     :param expect_unchanged: make `finish` fail if the source was modified during the copy. If
         False, the source may be modified, and the copy is valid only for the unmodified parts.
+    :param job: the job that claims the space.
     :raises BlixardError: RESOURCE_EXHAUSTED if the file system has too little free space.
     """
 
-    def __init__(self, source: Path, target: Path, *, expect_unchanged: bool = True) -> None:
+    def __init__(
+        self,
+        source: Path,
+        target: Path,
+        *,
+        expect_unchanged: bool = True,
+        job: BulkJob | None = None,
+    ) -> None:
+        self._job = job or current_job()
         self._source, self._target, self._expect_unchanged = source, target, expect_unchanged
         self._source_fd = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -137,11 +154,13 @@ class FileCopier:
         except OSError:  # different file systems, or no reflink support
             stats = os.fstatvfs(self._target_fd)
             free = stats.f_bavail * stats.f_frsize
-            if free < self.total_bytes:
+            claimed = self._job.claim(os.fstat(self._target_fd).st_dev, self.total_bytes, free)
+            if free < self.total_bytes + claimed:
                 raise BlixardError(
                     Code.RESOURCE_EXHAUSTED,
                     f"not enough free space to copy {self._source}: {self.total_bytes} bytes are "
-                    f"needed, and {free} are free in {self._target.parent}",
+                    f"needed, and {free} are free in {self._target.parent}"
+                    f"{describe_claims(claimed)}",
                 ) from None
             os.ftruncate(self._target_fd, self._initial_stat.st_size)
         else:

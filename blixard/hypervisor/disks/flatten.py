@@ -13,6 +13,7 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.aiokit.tasks import cancel_and_wait
+from blixard.hypervisor.bulk.external import run_copy_program
 from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import (
@@ -105,7 +106,9 @@ async def convert(
     arguments = ("convert", "-q", "-O", target_format, json_filename(image), fd_path(fd))
     limits = replace(limits, file_bytes=size_bytes + size_bytes // 64 + METADATA_BYTES)
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
-    run = sandbox.run(QEMU_IMG, arguments, fds=(*fds, fd), limits=limits)
+    run = run_copy_program(
+        sandbox, QEMU_IMG, arguments, fds=(*fds, fd), limits=limits, output_fd=fd
+    )
     work = asyncio.get_running_loop().create_task(run)
     try:
         while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:

@@ -154,6 +154,12 @@ class NbdClient:
         for start in range(offset, end, _SPAN_BYTES_MAX):
             await self._request(nbd.CMD_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
 
+    async def discard(self, offset: int, length: int) -> None:
+        """Tell the server that a range is no longer needed."""
+        end = offset + length
+        for start in range(offset, end, _SPAN_BYTES_MAX):
+            await self._request(nbd.CMD_TRIM, start, min(end - start, _SPAN_BYTES_MAX))
+
     async def cache(self, offset: int, length: int) -> None:
         """Make QEMU copy a range from the export's backing files into its top layer."""
         await self._request(nbd.CMD_CACHE, offset, length)
@@ -214,7 +220,9 @@ class NbdClient:
         if reply is None or reply.done():
             return
         if isinstance(outcome, NbdError):
-            reply.set_exception(self._translate(outcome))
+            error = self._translate(outcome)
+            error.__cause__ = outcome
+            reply.set_exception(error)
         else:
             reply.set_result(outcome)
 

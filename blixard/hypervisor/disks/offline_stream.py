@@ -96,10 +96,15 @@ def send(
         raise _transfer_error(error) from error
 
 
-def receive(sock: socket.socket, path_for: Callable[[str], Path]) -> TransferManifest:
+def receive(
+    sock: socket.socket,
+    path_for: Callable[[str], Path],
+    on_written: Callable[[int], None] = lambda count: None,
+) -> TransferManifest:
     """Receive files and store them durably. The source then waits for `send_reply`.
 
     :param path_for: returns the path for a file name; raises BlixardError for an unexpected name.
+    :param on_written: called with the size of each range that was written.
     :raises BlixardError: if the transfer is incomplete.
     """
     try:
@@ -108,7 +113,7 @@ def receive(sock: socket.socket, path_for: Callable[[str], Path]) -> TransferMan
             if entry.same_as:
                 _link(path_for(entry.same_as), path_for(entry.name))
             else:
-                _receive_file(sock, path_for(entry.name), entry.size_bytes)
+                _receive_file(sock, path_for(entry.name), entry.size_bytes, on_written)
     except (OSError, EOFError, msgspec.MsgspecError) as error:
         raise _transfer_error(error) from error
     return manifest
@@ -156,7 +161,9 @@ def _link(file: Path, other: Path) -> None:
         os.link(file, other)
 
 
-def _receive_file(sock: socket.socket, path: Path, size_bytes: int) -> None:
+def _receive_file(
+    sock: socket.socket, path: Path, size_bytes: int, on_written: Callable[[int], None]
+) -> None:
     """Receive one file.
 
     Disk errors are raised as BlixardError, so that the caller does not mistake them for a lost
@@ -177,12 +184,14 @@ def _receive_file(sock: socket.socket, path: Path, size_bytes: int) -> None:
                     Code.INVALID_ARGUMENT,
                     f"{path.name} is larger than the size in the transfer manifest",
                 )
+            length = remaining
             while remaining:
                 count = sock.recv_into(buffer, min(remaining, len(buffer)))
                 if not count:
                     raise EOFError("the connection closed in the middle of a file")
                 _pwrite(fd, buffer[:count], offset, path)
                 offset, remaining = offset + count, remaining - count
+            on_written(length)
         os.fsync(fd)
         sync_directory(path.parent)
     finally:

@@ -3,7 +3,7 @@
 Like qemu-img, qemu-nbd runs with resource limits and as an unprivileged user (the *sandbox user*).
 blixardd creates the listening socket, connects to it, and unlinks it before qemu-nbd starts. No
 other process can therefore connect. qemu-nbd exits when its last connection closes, so it does not
-outlive blixardd.
+outlive blixardd. Only `serve_to_guest` keeps its socket, for one guest's QEMU.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import socket
 import tempfile
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -24,6 +25,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.qcow2 import Qcow2Header
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, LentConnection, LentFile
 from blixard.hypervisor.disks import bitmap_files, preallocation, volume_files
@@ -153,6 +155,41 @@ async def serve_node(
         await _stop_and_check(server, [client], fds[0], name)
 
 
+@asynccontextmanager
+async def serve_to_guest(
+    fd: int, options: BlockNode, size_bytes: int, path: Path
+) -> AsyncIterator[None]:
+    """Serve an open file on a socket at `path`, for the QEMU process that owns that directory.
+
+    The file belongs to the sandbox user afterwards. On exit, qemu-nbd is killed, because QEMU may
+    still be connected. Raises OSError, and the errors of `serve_disk`.
+
+    :param options: QEMU's options for the image, without its ``file``.
+    """
+    program, sandbox = _find_program(), image_sandbox()
+    async with AsyncExitStack() as stack:
+        if sandbox.identity is not None:
+            await in_thread(partial(os.fchown, fd, sandbox.identity.uid, sandbox.identity.gid))
+        fd = _duplicate_fd(stack, fd)
+        listener = stack.enter_context(socket.socket(socket.AF_UNIX))
+        stack.push_async_callback(in_thread, partial(path.unlink, missing_ok=True))
+        await in_thread(partial(_listen_for_guest, listener, path))
+        client = NbdClient(await in_thread(partial(connect_unix, path)), str(path))
+        stack.push_async_callback(client.close)
+        node = options | {"file": {"driver": "file", "filename": fd_path(fd)}}
+        arguments = ("--shared=2", f"--discard={options['discard']}", "--cache=unsafe")
+        limits = _limits_for_writing(fd, size_bytes)
+        server = _start(program, (*arguments, json_filename(node)), listener, [fd], sandbox, limits)
+        stack.push_async_callback(cancel_and_wait, server)
+        try:
+            # Wait until the server responds, because QEMU stalls its guest during the handshake.
+            await client.open("")
+        except BlixardError:
+            await _stop_and_check(server, [client], fd, path)
+            raise
+        yield
+
+
 @contextmanager
 def inheritable(fd: int) -> Iterator[int]:
     """Close `fd`, and yield a duplicate with a number that qemu-nbd does not use itself."""
@@ -169,7 +206,7 @@ async def open_writer(
     """Implement CheckpointBackend.write_disk. Bitmaps in the file record the writes."""
     try:
         await run_uninterrupted(_create_disk(path, size_bytes, base))
-        async with AsyncExitStack() as server:
+        async with current_job().writing(path), AsyncExitStack() as server:
             writer = _Writer(path, server)
             await writer.start_server()
             yield writer
@@ -220,6 +257,7 @@ class _Writer:
                 if self._file is not None:
                     # This descriptor would keep the flock of a borrower that was killed.
                     self._server.callback(self._file.descriptor.release)
+                await current_job().measure()
                 await self.start_server()
         return self._file is not None
 
@@ -271,6 +309,15 @@ def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]
         listener.bind(f"/proc/self/fd/{fd}/door")
         listener.listen(count)
         return listener, [connect_unix(Path(directory, "door")) for _ in range(count)]
+
+
+def _listen_for_guest(listener: socket.socket, path: Path) -> None:
+    path.unlink(missing_ok=True)  # A daemon that was killed leaves its socket behind.
+    with closing_fd(os.open(path.parent, os.O_RDONLY | os.O_CLOEXEC)) as directory:
+        listener.bind(f"/proc/self/fd/{directory}/{path.name}")
+        owner = os.fstat(directory)
+        os.chown(path.name, owner.st_uid, owner.st_gid, dir_fd=directory, follow_symlinks=False)
+    listener.listen()
 
 
 def _duplicate_fd(stack: AsyncExitStack, fd: int) -> int:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
+from blixard.hypervisor.bulk.external import run_copy_program
 from blixard.hypervisor.contract.backend import Overlay, ProgressCallback
 from blixard.hypervisor.disks.flatten import POLL_SECONDS
 from blixard.hypervisor.disks.overlay import creation_options, read_header
@@ -121,7 +122,9 @@ async def _run(
         file_bytes=size + size // 64 + METADATA_BYTES,
     )
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
-    run = image_sandbox().run(QEMU_IMG, arguments, fds=fds, limits=limits)
+    run = run_copy_program(
+        image_sandbox(), QEMU_IMG, arguments, fds=fds, limits=limits, output_fd=fds[1]
+    )
     work = asyncio.get_running_loop().create_task(run)
     try:
         while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from blixard.aiokit.call_threads import CallThreads
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.disks import offline_stream
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError
@@ -34,12 +35,20 @@ async def run_socket_work(work: Callable[[], T], sock: socket.socket) -> T:
 
 async def send_file(sock: socket.socket, path: Path, bytes_per_second: int) -> None:
     """Send one file, and return once the target has accepted it. Raises BlixardError."""
+    advance, reported_bytes = current_job().advance_from_thread(), 0
+
+    def on_progress(done_bytes: int, _total_bytes: int) -> bool:
+        nonlocal reported_bytes
+        advance(done_bytes - reported_bytes)
+        reported_bytes = done_bytes
+        return True
+
     send = partial(
         offline_stream.send,
         sock,
         {"file": path},
         b"",
-        on_progress=lambda done, total: True,
+        on_progress=on_progress,
         bytes_per_second=bytes_per_second,
     )
     await run_socket_work(send, sock)
@@ -49,9 +58,11 @@ async def receive_file(
     sock: socket.socket, path: Path, accept: Callable[[], Awaitable[None]]
 ) -> None:
     """Receive one file durably, call `accept`, and send the result. Raises BlixardError."""
-    problem = None
+    problem, job = None, current_job()
+    receive = partial(offline_stream.receive, sock, lambda name: path, job.advance_from_thread())
     try:
-        await run_socket_work(partial(offline_stream.receive, sock, lambda name: path), sock)
+        async with job.writing(path):
+            await run_socket_work(receive, sock)
         await accept()
     except BlixardError as error:
         problem = error

@@ -14,6 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Overlay
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, Extent, StoredDisk
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
@@ -49,6 +50,7 @@ class _Reader:
         self.size_bytes = disk.size_bytes
         self.incremental = since is not None and disk.is_continuation_of(since)
         self.extents = disk.written_extents(since if self.incremental else None)
+        self._kept = [Extent(0, self.size_bytes)]
 
     async def allocated_extents(self, offset: int, length: int) -> Sequence[Extent]:
         return extents.intersect(self.extents, [Extent(offset, length)])
@@ -56,7 +58,17 @@ class _Reader:
     async def read(self, offset: int, length: int) -> bytes:
         check_range(offset, length, self.size_bytes)
         self._check()
+        kept_bytes = extents.total_bytes(extents.within(self._kept, offset, length))
+        assert kept_bytes == length, "QEMU refuses to read a block that was released"
         return await asyncio.to_thread(self._disk.read, offset, length)
+
+    async def keep_only(self, needed: Sequence[Extent]) -> None:
+        self._kept = extents.intersect(self._kept, (part for part in needed if not part.zero))
+
+    async def release(self, finished: Sequence[Extent]) -> None:
+        if data := [extent for extent in finished if not extent.zero]:
+            start, end = data[0].offset, data[-1].offset + data[-1].length
+            self._kept = extents.subtract(self._kept, [Extent(start, end - start)])
 
     def lend(self) -> AbstractContextManager[None]:
         return nullcontext()
@@ -148,7 +160,8 @@ class FakeCheckpoints(FakeDomains):
         check_size("size_bytes", size_bytes)
         self._begin_call("write_disk", path)
         size = await in_thread(partial(_prepare_for_writing, Path(path), size_bytes, base))
-        yield _Writer(path, size, partial(self._inject_fault, "write_disk:write", path))
+        async with current_job().writing(Path(path)):
+            yield _Writer(path, size, partial(self._inject_fault, "write_disk:write", path))
         self._inject_fault("write_disk:close", path)
 
     @asynccontextmanager

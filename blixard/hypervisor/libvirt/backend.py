@@ -56,6 +56,8 @@ class LibvirtBackend:
     :param networks: the networks that guests can use.
     :param clock_trusted: returns whether guest clocks may be set from this host's clock.
     :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
+    :param scratch_directory: where blocks are kept that guests overwrite while a checkpoint is
+        read; None for libvirt's directory of each guest.
     """
 
     def __init__(
@@ -68,6 +70,7 @@ class LibvirtBackend:
         networks: NetworkTable = BUILT_IN_ONLY,
         clock_trusted: Callable[[], bool] = lambda: True,
         directory: Path = SYSTEM_DIRECTORY,
+        scratch_directory: Path | None = None,
     ) -> None:
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
@@ -103,6 +106,7 @@ class LibvirtBackend:
             *shared,
             lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory),
             RbdCheckpoints(client.storage.rbd),
+            scratch_directory,
         )
         domain = DomainCalls(
             client, self._monitor, self.jobs, exports, self._listeners, accelerator, networks

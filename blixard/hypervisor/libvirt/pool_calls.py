@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from blixard.hypervisor.bulk.budget import current_job
+from blixard.hypervisor.bulk.external import ExternalCopy
 from blixard.hypervisor.contract.backend import Overlay, ProgressCallback
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.disks.clone import allocated_bytes, check_free_space
@@ -19,6 +22,7 @@ from blixard.hypervisor.host.check import check_disk_path, check_path, check_uui
 from blixard.hypervisor.host.files import file_errors, make_directory
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.libvirt.checkpoints import job_pause
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
@@ -75,22 +79,40 @@ class PoolCalls:
             start = partial(block_copy.start, activate=activate_disks)
             await self._call(move, partial(start, find_connection=find_connection))
             state = await self._call(move, block_copy.inspect)
-        is_cancelled = False
-        while state.progress is not None:
-            is_cancelled = is_cancelled or not await on_progress(*state.progress)
-            if is_cancelled:
-                await self._call(move, block_copy.cancel)
-            elif state.is_ready:
-                await self._call(move, partial(block_copy.pivot, adjust_cache=end_unsafe_direct_io))
-            else:
-                await asyncio.sleep(POLL_SECONDS)
-            state = await self._call(move, block_copy.inspect)
+        elif state.progress is not None:
+            # A daemon that was killed may have left the copy paused.
+            await self._set_paused(move, is_paused=False)
+        is_cancelled, copy = False, ExternalCopy(lambda paused: self._set_paused(move, paused))
+        earlier_bytes = 0 if state.progress is None or move.may_start else state.progress[0]
+        async with (
+            nullcontext() if is_rbd(move.target) else current_job().writing(Path(move.target))
+        ):
+            while state.progress is not None:
+                is_cancelled = is_cancelled or not await on_progress(*state.progress)
+                if is_cancelled or state.is_ready:
+                    await copy.resume()
+                if is_cancelled:
+                    await self._call(move, block_copy.cancel)
+                elif state.is_ready:
+                    pivot = partial(block_copy.pivot, adjust_cache=end_unsafe_direct_io)
+                    await self._call(move, pivot)
+                else:
+                    await copy.advance(state.progress[0] - earlier_bytes)
+                    await asyncio.sleep(POLL_SECONDS)
+                state = await self._call(move, block_copy.inspect)
         if move.may_start and not (state.has_pivoted or is_cancelled):
             if not state.is_open:
                 raise BlixardError(Code.CONFLICT, "the guest stopped during the copy")
             message = "the copy failed: check the free space and the health of both pools"
             raise BlixardError(Code.FAILED_PRECONDITION, message)
         return state.has_pivoted
+
+    async def _set_paused(self, move: DiskMove, is_paused: bool) -> None:
+        call = partial(job_pause.set_paused, uuid=move.uuid, owner=self.client.owner)
+        await self.client.guest_pool.call(
+            f"move a disk of domain {move.uuid}",
+            partial(call, id_prefix=job_pause.COPY, is_paused=is_paused),
+        )
 
     async def _create_target(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
         storage = self.client.storage

@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter, Extent, LentConnection
 from blixard.hypervisor.contract.domain import Overlay
@@ -55,6 +56,12 @@ class ExtentReader:
     def lend(self) -> AbstractContextManager[LentConnection | None]:
         return self.connection.lend()
 
+    async def keep_only(self, needed: Sequence[Extent]) -> None:
+        """Do nothing, because the disk does not change."""
+
+    async def release(self, finished: Sequence[Extent]) -> None:
+        """Do nothing, like `keep_only`."""
+
 
 @contextmanager
 def first_error() -> Iterator[None]:
@@ -100,6 +107,7 @@ async def copy_content(
     zeros = extents.intersect(
         (extent for extent in reader.extents if extent.zero), [Extent(0, base_bytes)]
     )
+    await reader.keep_only(data)
     pending = extents.split_for_reading((*zeros, *data))
     total_bytes, done_bytes = extents.total_bytes(data), 0
     reported_at, is_cancelled = time.monotonic(), not await on_progress(0, total_bytes)
@@ -111,11 +119,13 @@ async def copy_content(
                 await writer.zero(extent.offset, extent.length)
                 continue
             content = await reader.read(extent.offset, extent.length)
+            await reader.release([extent])
             if content != bytes(extent.length):
                 await writer.write(extent.offset, content)
             elif extent.offset < base_bytes:
                 await writer.zero(extent.offset, extent.length)
             done_bytes += extent.length
+            await current_job().advance(extent.length)
             if time.monotonic() - reported_at >= PROGRESS_SECONDS:
                 reported_at = time.monotonic()
                 if not await on_progress(done_bytes, total_bytes):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from pathlib import Path
 
@@ -88,5 +89,5 @@ class StorageDrivers:
             directory = Path(move.target).parent
             with file_errors(f"preparing {directory}"):
                 await in_thread(partial(make_directory, directory))
-                await in_thread(partial(check_free_space, directory, needed_bytes, 0))
+                await asyncio.to_thread(check_free_space, directory, needed_bytes, 0)
         return size_bytes

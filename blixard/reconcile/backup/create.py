@@ -32,6 +32,7 @@ from blixard.backups.packs import CorruptDataError
 from blixard.backups.raw_file import RawFile
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.verifying import DamageAssessor
+from blixard.hypervisor.bulk.budget import JobKind, current_job
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
 from blixard.hypervisor.host.layout import volume_uuid
 from blixard.images.blobs.errors import storage_errors
@@ -110,7 +111,7 @@ async def take_backup(
     lock = _backup_locks.setdefault((id(stores), store, uuid), asyncio.Lock())
 
     async def attempt(*, full: bool) -> BackupResult:
-        async with stores.open_store(store) as handle:
+        async with ports.bulk.job(JobKind.BACKUP), stores.open_store(store) as handle:
             job = _BackupJob(ports, uuid, handle, progress)
             return await job.run(backup_id, schedule, full=full)
 
@@ -329,7 +330,9 @@ class _BackupJob:
                 with closing(file), file.lend() as lent:
                     file_backup = contents.FileBackup(lent, file.size_bytes)
                     while file_backup.done_bytes < file.size_bytes:
+                        done_bytes = file_backup.done_bytes
                         await self._handle.run(lambda store: file_backup.step(store.chunks))
+                        await current_job().advance(file_backup.done_bytes - done_bytes)
                         self._progress(file_backup.done_bytes, file.size_bytes)
         if file_backup.sha256 != vm.image_sha256:
             raise BlixardError(
@@ -400,6 +403,8 @@ class _BackupJob:
             self._disks[key].add_changes(reader, base_bytes)
             await asyncio.sleep(0)
         self._base_checkpoint = export.checkpoint
+        for key, reader in readers.items():
+            await reader.keep_only(await asyncio.to_thread(self._disks[key].dirty_extents))
         self._total_bytes = self._read_bytes + self._dirty_bytes()
         self._add_progress(0)
         await self._copy_dirty(readers, export)

@@ -8,6 +8,7 @@ from typing import Protocol
 
 from blixard.aiokit.watermark import Watch
 from blixard.backups.stores import BackupStores
+from blixard.hypervisor.bulk.budget import BulkBudget
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError
@@ -41,6 +42,7 @@ class BackupPorts:
     now_ms: Callable[[], int]
     log_position: Callable[[], DataVersion]
     stores: BackupStores
+    bulk: BulkBudget
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]
     captures: Callable[[], CaptureMarkers]

@@ -15,6 +15,7 @@ from pathlib import Path
 from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.backups.concurrency import run_concurrently
 from blixard.fileio.sparse import data_runs
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks.nbd import READS_AS_ZERO, BlockStatus, NbdClient
 from blixard.reconcile.importing.ssh_source import SourceVm, SshSource
@@ -98,6 +99,7 @@ class ImportSource:
             for first, stop in data_runs(data):
                 await writer.write(span.start + first, memoryview(data)[first:stop])
             report(span.stop)
+            await current_job().advance(len(span))
 
         for offset in range(start, size, CHECKPOINT_BYTES):
             end = min(offset + CHECKPOINT_BYTES, size)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
+from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend, DiskWriter
 from blixard.hypervisor.contract.live_copy import LiveDisk
-from blixard.hypervisor.host.files import file_errors
+from blixard.hypervisor.disks.clone import check_free_space
+from blixard.hypervisor.host.files import file_errors, make_directory
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.live_disks import draft_path
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
@@ -30,6 +34,18 @@ class DraftWriter:
         self._backend, self._files, self._disks, self._reads = backend, files, disks, reads
         self.done_bytes = self.total_bytes = 0
         self.advanced_at = time.monotonic()
+
+    async def claim_space(self, needed_bytes: Sequence[int]) -> None:
+        def check() -> None:
+            totals: Counter[int] = Counter()
+            for disk, count in zip(self._disks, needed_bytes, strict=True):
+                directory = Path(disk.path).parent
+                with file_errors(f"preparing {directory}"):
+                    make_directory(directory)
+                    totals[device := directory.stat().st_dev] += count
+                    check_free_space(directory, totals[device], 0)
+
+        await asyncio.to_thread(check)
 
     @asynccontextmanager
     async def write_disk(self, disk: int) -> AsyncIterator[DiskWriter]:

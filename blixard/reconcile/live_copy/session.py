@@ -20,6 +20,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all
 from blixard.aiokit.wakeup import wait_for_event
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.images.streaming.nbd_server import NbdServer
 from blixard.model.errors import BlixardError
@@ -184,7 +185,8 @@ class _Session:
         while not self._is_copied and self.current_vm():
             try:
                 if await copy_files.needs_data(self._ports, self._vm, self._disks):
-                    await self._source.copy(self._job)
+                    async with self._ports.bulk.job(JobKind.RESTORE):
+                        await self._source.copy(self._job)
                     with file_errors(f"writing {self._files.copied_note}"):
                         await in_thread(partial(write_private, self._files.copied_note, b""))
                 self._is_copied, self._error = True, ""

@@ -5,7 +5,7 @@ Disk 0 is the root disk. The volumes follow in the order of `LiveCopy.volumes`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
@@ -15,6 +15,9 @@ from blixard.model.replicated.records import VmRecord
 
 class CopyJob(Protocol):
     """The destination of a live copy."""
+
+    async def claim_space(self, needed_bytes: Sequence[int]) -> None:
+        """Claim the space that each disk still needs, or raise RESOURCE_EXHAUSTED."""
 
     def write_disk(self, disk: int) -> AbstractAsyncContextManager[DiskWriter]:
         """Open a disk. The disk is new and empty, or has the data of an earlier attempt."""

@@ -21,6 +21,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.pacing import paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
 from blixard.model.replicated.records import VmRecord
@@ -272,6 +273,7 @@ class Replicator:
             async with (
                 containing_errors(f"replication of VM {vm.name}", self._on_failure),
                 self._slots(replica),
+                ports.vms.bulk.job(JobKind.REPLICATION),
             ):
                 observed = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
                 async with ports.transport.connect(

@@ -15,6 +15,7 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
@@ -151,14 +152,15 @@ class ReplicationTargetLoop:
                 self._wakeup.set()
 
         async def work() -> None:
-            await receive(
-                replication_connection,
-                self._ports.replicas,
-                uuid,
-                epoch,
-                check_permit=check_permit,
-                old_disks=await old_disk_bases(self._ports, uuid),
-            )
+            async with self._ports.bulk.job(JobKind.REPLICATION):
+                await receive(
+                    replication_connection,
+                    self._ports.replicas,
+                    uuid,
+                    epoch,
+                    check_permit=check_permit,
+                    old_disks=await old_disk_bases(self._ports, uuid),
+                )
 
         replication_connection = ReplicationConnection(connection, peer)
         task = spawn(work(), name=f"replica of {uuid}", on_failure=self._on_failure)

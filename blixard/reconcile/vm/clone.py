@@ -9,16 +9,16 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.host import nvram_tpm
 from blixard.model.errors import BlixardError, Code
-from blixard.model.pool import PoolReport
 from blixard.model.replicated.commands import CloneMade
 from blixard.model.replicated.firmware_state import (
     FirmwarePart,
 )
 from blixard.model.replicated.records import Cloning, VmRecord
-from blixard.model.volume import MIB
+from blixard.reconcile.pools.reserve import reserve_bytes
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
@@ -26,7 +26,6 @@ from blixard.reconcile.vm.image_progress import ReportCallback
 from blixard.reconcile.vm.pool_files import admit_overwrite, relocate_snapshots
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import REMOTE_READS, Action
-from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import disks_of, moving_disk
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 from blixard.state.vm.firmware_state import (
@@ -81,7 +80,7 @@ async def clone_disks(
     )
     await admit_overwrite(ports, record)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
-    async with ports.images.hold(record.image_sha256) as image:
+    async with ports.bulk.job(JobKind.CLONE), ports.images.hold(record.image_sha256) as image:
         domain = build_domain(record, ports.pools.paths.files(record), image, user_data="")
         if clone_source is None:
             complete = await ports.backend.copy_disk(domain, source.uuid, progress.on_progress)
@@ -117,22 +116,12 @@ def _clone_source(
     def volume_path(name: str) -> str:
         return ports.volumes.disk(state.volumes[name], read_only=True).path
 
-    rules = state.placement_rules
-    size_mib = _file_system_mib(state, ports.node, pool)
-    spare_mib = size_mib * rules.free_disk_per_mille // 1000 if rules.enforced else 0
     return CloneSource(
         uuid=source.uuid,
         snapshot=cloning.snapshot,
         volumes={volume_path(old): volume_path(new) for new, old in cloning.volumes.items()},
-        spare_bytes=spare_mib * MIB,
+        spare_bytes=reserve_bytes(state, ports.node, pool),
     )
-
-
-def _file_system_mib(state: ClusterState, node: str, pool: str) -> int:
-    """Return the reported size of a pool or of the data directory on a node, or 0."""
-    if pool in state.pools:
-        return state.pools[pool].reports.get(node, PoolReport()).size_mib
-    return state.rooms[node].disk_mib if node in state.rooms else 0
 
 
 class _CloneProgress:

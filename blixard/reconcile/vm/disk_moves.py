@@ -14,6 +14,7 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObsoleteDisk
@@ -192,7 +193,8 @@ class DiskMover:
             if may_start and vm and not disk.ref.volume and is_shared(ports.state(), target):
                 await FailoverFiles(ports).save(vm, target)
             progress = _Progress(ports, disk, vm, self._on_progress)
-            moved = await ports.backend.move_disk(move, progress.update)
+            async with ports.bulk.job(JobKind.MOVE):
+                moved = await ports.backend.move_disk(move, progress.update)
         except BlixardError as failure:
             _log.warning("failed to move a disk", disk=disk.description, error=str(failure))
             error = self._back_off(disk, failure)

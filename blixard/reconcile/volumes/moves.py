@@ -19,6 +19,8 @@ import structlog
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.hypervisor.bulk.budget import JobKind, current_job
+from blixard.hypervisor.bulk.space import describe_claims
 from blixard.hypervisor.disks import socket_work
 from blixard.hypervisor.host.files import file_errors, make_directory
 from blixard.model.errors import BlixardError, Code
@@ -87,7 +89,7 @@ class VolumeMoves:
     async def send(self, volume: VolumeRecord, target: str) -> None:
         """Copy a volume's file to a node. Raises BlixardError."""
         path = self._ports.volumes.path(volume)
-        async with self._sends:
+        async with self._sends, self._ports.bulk.job(JobKind.MOVE):
             with file_errors(f"reading {path}"):
                 size_bytes = (await in_thread(path.stat)).st_blocks * 512
             key = f"{_PREFIX}{volume.name}/{volume.uuid}/{size_bytes}"
@@ -109,33 +111,41 @@ class VolumeMoves:
         await ports.read_index()
         volume = require_move()
         await ports.pools.require([volume_disk(volume)])
-        await in_thread(partial(self._require_space, ports.volumes.path(volume), int(size_bytes)))
+        claim_space = partial(self._claim_space, ports.volumes.path(volume), int(size_bytes))
+        async with ports.bulk.job(JobKind.MOVE):
+            await asyncio.to_thread(claim_space)
 
         def serve(sock: socket.socket) -> None:
-            work = self._receive(sock, volume, require_move)
+            work = self._receive(sock, volume, require_move, claim_space)
             self._track(spawn(work, name=f"receiver of volume {name}", on_failure=self._on_failure))
 
         return serve
 
-    def _require_space(self, path: Path, size_bytes: int) -> None:
+    def _claim_space(self, path: Path, size_bytes: int) -> None:
         with file_errors(f"preparing {path.parent}"):
             make_directory(path.parent)
-            usage = shutil.disk_usage(path.parent)
+            usage, device = shutil.disk_usage(path.parent), path.parent.stat().st_dev
         reserve = usage.total * self._ports.state().placement_rules.free_disk_per_mille // 1000
-        if size_bytes > (available := max(usage.free - reserve, 0)):
+        available = max(usage.free - reserve, 0)
+        if size_bytes + (claimed := current_job().claim(device, size_bytes, available)) > available:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"node {self._ports.node} has {available // MIB} MiB available in {path.parent}, "
-                f"and {-(-size_bytes // MIB)} are needed",
+                f"and {-(-size_bytes // MIB)} are needed{describe_claims(claimed)}",
             )
 
     async def _receive(
-        self, sock: socket.socket, volume: VolumeRecord, require_move: Callable[[], object]
+        self,
+        sock: socket.socket,
+        volume: VolumeRecord,
+        require_move: Callable[[], object],
+        claim_space: Callable[[], None],
     ) -> None:
         with sock:
             try:
-                async with self._lock(volume.uuid):
+                async with self._lock(volume.uuid), self._ports.bulk.job(JobKind.MOVE):
                     require_move()
+                    await asyncio.to_thread(claim_space)
                     draft = _draft_path(self._ports.volumes.path(volume))
                     install = partial(self._ports.volumes.install, volume, draft, require_move)
                     try:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from blixard.backups.catalog import save_finding
 from blixard.backups.manifest import Manifest, label_of
 from blixard.backups.packs import CorruptDataError
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
@@ -190,6 +191,7 @@ class _Drill:
         ctx = replace(self._ctx, call=replace(self._ctx.call, request_id=""), digest=lambda: "")
         try:
             async with (
+                node_ctx.backup_ports.bulk.job(JobKind.RESTORE),
                 node_ctx.backups.open_store(backup.store) as handle,
                 noticing_deletion(handle, label_of(backup)),
             ):

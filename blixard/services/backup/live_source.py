@@ -51,6 +51,10 @@ def source_parameters(backup: VmBackup) -> dict[str, str]:
     return {"store": backup.store, "backup": backup.id, "name": backup.name, "uuid": backup.uuid}
 
 
+async def _checkpoint(job: CopyJob, disk: int) -> Checkpoint:
+    return msgspec.json.decode(await job.checkpoint(disk) or b"{}", type=Checkpoint)
+
+
 class _GuestJob:
     """The guest's own job on the store, because a job runs its calls one after another."""
 
@@ -77,7 +81,8 @@ class BackupSource:
         self._body: ManifestBody | None = None
         self._guest: _GuestJob | None = None
         self._opening, self._stack, self._is_closed = asyncio.Lock(), AsyncExitStack(), False
-        self._done_bytes = self._disk_bytes = self._image_bytes = 0
+        self._done_bytes = self._image_bytes = 0
+        self._disk_bytes: list[int] = []
         self._is_first_attempt = True
         self._has_guest_read_damage = False
 
@@ -117,7 +122,13 @@ class BackupSource:
                     # No event marks the end of a boot, because a guest need not have an agent.
                     await asyncio.sleep(head_start_seconds(contents))
                 self._disk_bytes = self._disk_bytes or await handle.run(
-                    lambda _: sum(map(reader.data_bytes, contents))
+                    lambda _: [reader.data_bytes(content) for content in contents]
+                )
+                await job.claim_space(
+                    [
+                        max(size - (await _checkpoint(job, disk)).used_bytes, 0)
+                        for disk, size in enumerate(self._disk_bytes)
+                    ]
                 )
                 self._done_bytes = 0
                 await self._copy_image(job, handle, reader, body.image)
@@ -177,7 +188,7 @@ class BackupSource:
         disk: int,
         content: StoredContent,
     ) -> None:
-        start = msgspec.json.decode(await job.checkpoint(disk) or b"{}", type=Checkpoint)
+        start = await _checkpoint(job, disk)
         self._add_progress(job, start.data_bytes)
         async with job.write_disk(disk) as writer:
 
@@ -193,7 +204,7 @@ class BackupSource:
 
     def _add_progress(self, job: CopyJob, done_bytes: int) -> None:
         self._done_bytes += done_bytes
-        job.report(self._done_bytes, self._image_bytes + self._disk_bytes)
+        job.report(self._done_bytes, self._image_bytes + sum(self._disk_bytes))
 
     @contextmanager
     def _damage_errors(self) -> Iterator[None]:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.backups.manifest import Manifest, label_of
 from blixard.backups.packs import CorruptDataError
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.operation import OperationKind
@@ -129,6 +130,7 @@ class RestoreService:
     ) -> r.RestoreVmProgress:
         node_ctx = ctx.node_ctx
         async with (
+            node_ctx.backup_ports.bulk.job(JobKind.RESTORE),
             node_ctx.backups.open_store(backup.store) as handle,
             recording_damage(handle, label_of(backup)),
             noticing_deletion(handle, label_of(backup)),

@@ -26,6 +26,8 @@ from blixard.backups.reading import ContentReader, Run
 from blixard.backups.store_handle import StoreHandle
 from blixard.backups.transfer import Checkpoint, Transfer, open_reader
 from blixard.fileio.descriptors import closing_fd
+from blixard.hypervisor.bulk.budget import current_job
+from blixard.hypervisor.bulk.space import Storage
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks.staging import Staging
@@ -39,9 +41,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState, tpm_in
 from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.pool import describe_pool
-from blixard.model.syntax.sizes import format_mib
+from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
+from blixard.reconcile.pools.reserve import reserve_bytes
 from blixard.services.backup.restore_image import restore_image
 from blixard.services.base.node_context import NodeContext
 from blixard.services.staging.restore_journal import (
@@ -127,7 +130,11 @@ class RestoreWriter:
         needed: Counter[str] = Counter()
         for pool, content in zip(self._pools, contents, strict=True):
             needed[pool] += len(content.lists) * LIST_SPAN_BYTES
-        return not [pool for pool, size in needed.items() if size > await self._free_bytes(pool)]
+        for pool, size in needed.items():
+            free = await self._free_bytes(pool)
+            if size + current_job().claim(await self._storage(pool), size, free) > free:
+                return False
+        return True
 
     @asynccontextmanager
     async def stage(self, staging_id: str, volumes: Sequence[str]) -> AsyncIterator[StagedRestore]:
@@ -144,27 +151,50 @@ class RestoreWriter:
         return await self._handle.run(lambda _: self._reader.data_bytes(content))
 
     async def _free_bytes(self, pool: str) -> int:
+        """Return a pool's free space above its reserve."""
+        state, node = self._paths.state, self._node_ctx.node
+        if self._has_files(pool):
+            free = await run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
+        else:
+            free = state.pools[pool].reports[node].free_mib * MIB
+        return max(free - reserve_bytes(state, node, pool), 0)
+
+    def _has_files(self, pool: str) -> bool:
         record = self._paths.state.pools.get(pool)
-        if record is None or record.spec.capabilities.files:
-            return await run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
-        return record.reports[self._node_ctx.node].free_mib * MIB
+        return record is None or record.spec.capabilities.files
+
+    async def _storage(self, pool: str) -> Storage:
+        if self._has_files(pool):
+            return (await run_file_io(self._paths.layout(pool).vms.stat)).st_dev
+        return pool
 
     async def _check_space(
         self, pool: str, needed_bytes: int, interrupted: Sequence[tuple[Staging, Journal]]
     ) -> None:
-        free = await self._free_bytes(pool)
+        storage, free = await self._storage(pool), await self._free_bytes(pool)
+        claimed = current_job().claim(storage, needed_bytes, free)
         for staging, journal in interrupted:
-            if needed_bytes > free and pool in journal.bytes_by_pool:
+            if needed_bytes + claimed > free and pool in journal.bytes_by_pool:
                 free += journal.bytes_by_pool[pool]
                 self._displaced.append(staging)
+                claimed = current_job().claim(storage, needed_bytes, free)
         # Refuse a restore that does not fit, because a full disk would pause the guests that run on
         # this node.
-        if needed_bytes > free:
+        if needed_bytes + claimed > free:
+            reserve = reserve_bytes(self._paths.state, self._node_ctx.node, pool)
+            remedy = "choose another node or pool"
+            if claimed:
+                remedy += f", or wait for the running jobs, which need {format_bytes(claimed)} more"
+            if reserve:
+                remedy += (
+                    f". Another {format_bytes(reserve)} must stay free: see "
+                    "'blixard cluster placement --free-disk'"
+                )
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"the backup's disks need {format_mib(-(-needed_bytes // MIB))}, and "
                 f"{self._node_ctx.node} has {format_mib(free // MIB)} free in "
-                f"{describe_pool(pool)}: choose another node or pool",
+                f"{describe_pool(pool)}: {remedy}",
                 field="node",
             )
 
@@ -207,7 +237,8 @@ class RestoreWriter:
             await stage.save(path, "", checkpoint)
 
         with file_errors(f"writing {path}"), closing(await RawFile.open(path, os.O_RDWR)) as file:
-            await self._transfer(content, file.write_zeros, start, save, file)
+            async with current_job().writing(path):
+                await self._transfer(content, file.write_zeros, start, save, file)
 
     async def write_disks(self, stage: StagedRestore, spec: VmSpec) -> None:
         """Write the root disk, the volumes, the UEFI variables and the TPM state."""
@@ -289,7 +320,10 @@ class RestoreWriter:
                 await stage.save(path, pool, checkpoint)
 
             write = partial(write_runs, writer, with_zeros=base is not None or prefilled)
+            done_bytes = self._done_bytes + (0 if start is None else start.data_bytes)
             await self._transfer(content, write, start, save, writer)
+        if not self._has_files(pool):
+            current_job().fill(pool, self._done_bytes - done_bytes)
 
     async def _transfer(
         self,

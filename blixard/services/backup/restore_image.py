@@ -12,6 +12,7 @@ from blixard.backups.raw_file import RawFile
 from blixard.backups.reading import ContentReader, Run
 from blixard.backups.store_handle import StoreHandle
 from blixard.backups.transfer import Transfer
+from blixard.hypervisor.bulk.budget import current_job
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.importing.upload import Upload
@@ -63,7 +64,8 @@ async def restore_image(
         with storage_errors(images.root, "write an image"):
             transfer = Transfer(reserve_space, lambda count: advance(count // 2))
             with closing(await in_thread(open_file)) as file:
-                await transfer.run(handle, reader, image.content, file)
+                async with current_job().writing(file.path):
+                    await transfer.run(handle, reader, image.content, file)
         await upload.hash_written(
             lambda hashed, _: advance((size_bytes + hashed) // 2 - done_bytes)
         )

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from blixard.backups.manifest import label_of
 from blixard.backups.packs import CorruptDataError
+from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import OperationKind
@@ -121,6 +122,7 @@ class VolumeRestoreService:
         if pool:
             ctx.check_level(c.POOL_RESTORES_LEVEL)
         async with (
+            node_ctx.backup_ports.bulk.job(JobKind.RESTORE),
             node_ctx.backups.open_store(backup.store) as handle,
             noticing_deletion(handle, label_of(backup)),
         ):

@@ -146,6 +146,8 @@ EXEMPT = {
     "removes a checkpoint or its scratch files": """
         hypervisor/disks/changes:delete_rollback_point
         hypervisor/libvirt/checkpoints/backup_job:clean_up
+        hypervisor/libvirt/checkpoints/scratch:_format
+        hypervisor/disks/qemu_nbd:serve_to_guest,_listen_for_guest
         hypervisor/libvirt/checkpoints/disk_readers:find_unchanged_files
         hypervisor/libvirt/checkpoints/rbd_checkpoints:drop,_drop_outdated
     """,

@@ -4,7 +4,7 @@
 a pull-mode job, which exports them over NBD. If a function takes a ``virConnect``, it blocks and
 may raise libvirtError.
 
-QEMU starts the job for all disks in one transaction, and then copies each block before the guest
+QEMU starts the job for all disks at one point in time, and then copies each block before the guest
 overwrites it. The guest's file systems are frozen only while the job starts.
 
 Before the freeze and the job begin, a *cleanup note* is written to the live domain's metadata. The
@@ -35,12 +35,12 @@ from blixard.hypervisor.contract.freeze_backoff import (
 )
 from blixard.hypervisor.disks.clone import missing_snapshot_error
 from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
+from blixard.hypervisor.disks.qemu_img import BlockNode
 from blixard.hypervisor.host.files import PARTIAL_SUFFIX, file_errors
-from blixard.hypervisor.libvirt.checkpoints import pull_job, rbd_checkpoints
+from blixard.hypervisor.libvirt.checkpoints import job_pause, pull_job, rbd_checkpoints
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
     DomainDisks,
     power_changed_error,
-    qmp_command,
 )
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_domain,
@@ -161,6 +161,7 @@ def take_checkpoint(
     owner: str,
     domain_disks: DomainDisks,
     paths: pull_job.JobPaths,
+    scratch: Mapping[str, BlockNode],
     name: str,
     since: str,
     incremental: Collection[str],
@@ -171,17 +172,16 @@ def take_checkpoint(
     The guest is thawed and errors are raised as in `begin`.
     """
     domain = _require_running(connect, paths.uuid, owner, paths.domain_id)
-    actions = [
-        *pull_job.transaction_actions(domain_disks.files, name, since, incremental),
-        *rbd_checkpoints.transaction_actions(domain_disks, name),
-    ]
+    rbd_actions = rbd_checkpoints.transaction_actions(domain_disks, name)
     try:
         _write_cleanup_flags(domain, ran=domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING)
-        pull_job.prepare(domain, domain_disks.files, paths)
+        pull_job.prepare(domain, domain_disks, paths, scratch)
         freeze_result = while_frozen(
-            domain, lambda: qmp_command(domain, "transaction", actions=actions), quiesce=quiesce
+            domain,
+            lambda: pull_job.capture(domain, domain_disks, name, rbd_actions),
+            quiesce=quiesce,
         )
-        pull_job.export_disks(domain, domain_disks.files, incremental)
+        pull_job.export_disks(domain, domain_disks, since, incremental)
     except libvirt.libvirtError as error:
         if domain.isActive():
             raise
@@ -301,9 +301,9 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
             pull_job.tear_down(
                 domain, pull_job.JobPaths(uuid, domain.ID(), domain.name(), directory)
             )
-            # The job copies overwritten blocks to scratch files. If their file system filled up,
-            # QEMU may have paused the guest. Resume the guest if it was running before the job. If
-            # the guest's own disk is full instead, the guest pauses again.
+            # A block job pauses the guest if the file system of its scratch files fills up. Resume
+            # the guest if it was running before the job. If the guest's own disk is full instead,
+            # the guest pauses again.
             if _read_cleanup_flag(domain, "ran") and domain.state() == _PAUSED_BY_IO_ERROR:
                 domain.resume()
             if not frozen:
@@ -422,6 +422,7 @@ def _abort_job(domain: Any) -> None:
     """Abort Blixard's job and wait until libvirt has released and removed the job's files."""
     if domain.jobInfo()[0] == libvirt.VIR_DOMAIN_JOB_NONE or not _has_blixard_job(domain):
         return
+    job_pause.set_domain_paused(domain, job_pause.BACKUP, is_paused=False)
     try:
         domain.abortJob()
     except libvirt.libvirtError as error:

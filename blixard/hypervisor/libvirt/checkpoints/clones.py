@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.bulk.budget import current_job
+from blixard.hypervisor.bulk.external import ExternalCopy
 from blixard.hypervisor.contract.backend import Domain, Overlay, ProgressCallback
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.disks import bitmap_files, rewrite
@@ -17,13 +20,13 @@ from blixard.hypervisor.disks.overlay import inspect_overlay
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, partial_path
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
-from blixard.hypervisor.libvirt.checkpoints import backup_job
+from blixard.hypervisor.libvirt.checkpoints import backup_job, job_pause
 from blixard.hypervisor.libvirt.checkpoints.backup_job import SourceState
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.errors import BlixardError, Code
 
-POLL_SECONDS = 0.25
+POLL_SECONDS = 0.1
 FREE_BYTES_MIN = 256 << 20
 """A backup job is aborted if less space than this is free.
 
@@ -219,7 +222,17 @@ class DiskCloner:
             if not freeze_result.thawed:
                 self._jobs.schedule_cleanup()
 
-        async with self._jobs.reader_lock.acquire(uuid) as reader_hold:
+        async def set_paused(is_paused: bool) -> None:
+            call = partial(job_pause.set_paused, uuid=uuid, owner=self._owner, is_paused=is_paused)
+            await self._guest_pool.call(operation, partial(call, id_prefix=job_pause.BACKUP))
+
+        # A speed limit in QEMU would also count the disks' unallocated ranges.
+        job, copy = current_job(), ExternalCopy(set_paused)
+        async with self._jobs.reader_lock.acquire(uuid) as reader_hold, AsyncExitStack() as stack:
+            outputs = [
+                await stack.enter_async_context(job.writing(partial_path(path)))
+                for path in files.values()
+            ]
             await self._serial.run(uuid, start_locked(reader_hold))
             while job_progress := await self._guest_pool.call(operation, progress):
                 reader_hold.check()
@@ -228,6 +241,8 @@ class DiskCloner:
                 for directory in {path.parent for path in files.values()}:
                     await asyncio.to_thread(check_free_space, directory, 0, FREE_BYTES_MIN)
                 await asyncio.sleep(POLL_SECONDS)  # libvirt has no progress events
+                await job.measure()
+                await copy.advance(sum(file.grown_bytes for file in outputs))
             # Check that this clone still holds the reader lock. Otherwise its job was aborted, and
             # the job that libvirt reports as finished could belong to the lock's next holder.
             reader_hold.check()

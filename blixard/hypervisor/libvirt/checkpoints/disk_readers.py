@@ -2,24 +2,33 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
+import heapq
 import json
-from collections.abc import Iterable, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from enum import Enum
 from pathlib import Path
 
-from blixard.hypervisor.contract.checkpoints import Extent, LentConnection
+from blixard.fileio.nbd import NbdError
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent, LentConnection
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.checkpoint_names import chain_of, check_range
 from blixard.hypervisor.disks.nbd import READS_AS_ZERO, BlockStatus, NbdClient
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.files import file_errors, write_private
-from blixard.model.errors import BlixardError
+from blixard.hypervisor.libvirt.checkpoints.pull_job import COPY_TIMEOUT_SECONDS
+from blixard.model.errors import BlixardError, Code
 
 _ZERO_CHECK_BYTES_MIN = 1 << 20
 """Shorter extents are not checked for zeros, because reading them is about as fast."""
 _WINDOW_BYTES = 1 << 30
 """The range whose status is in memory at once. With subclusters, a block can have 32 runs."""
+_GAPS_MAX = 20_000
+"""How many gaps `keep_only` discards, largest first, so that the call takes only seconds."""
+_CONCURRENT_DISCARDS = 16
+_DISCARD_TIMEOUT_SECONDS = 120.0
 STAMP_FILE = "read-only.json"
 
 
@@ -87,6 +96,12 @@ class NbdReader:
         """Implement DiskReader.lend."""
         return self._hold.guard(self.connection.lend())
 
+    async def keep_only(self, needed: Sequence[Extent]) -> None:
+        """Implement DiskReader.keep_only. No guest writes to this disk, so nothing is kept."""
+
+    async def release(self, finished: Sequence[Extent]) -> None:
+        """Implement DiskReader.release."""
+
     async def _marked_extents(self, runs: Iterable[BlockStatus]) -> list[Extent]:
         # `flags == 1` selects the wanted blocks in both NBD metadata contexts. For a dirty bitmap,
         # 1 means dirty. For the allocation depth, 1 means that the block is in the top file and not
@@ -97,23 +112,119 @@ class NbdReader:
         return extents.align_to_blocks(selected, self.size_bytes)
 
     async def _zero_extents(self, parts: Iterable[Extent]) -> list[Extent]:
-        """Return the ranges within `parts` that read as zeros.
+        """Return the ranges within `parts` that read as zeros."""
+        return extents.merge(
+            [
+                Extent(run.offset, run.length, zero=True)
+                for part in parts
+                for run in await self.connection.block_status(part.offset, part.length)
+                if run.flags & READS_AS_ZERO
+            ]
+        )
 
-        The status is queried twice because of a race. QEMU first checks the scratch file, which
-        preserves the blocks that the guest has overwritten since the checkpoint, and then checks
-        the disk. A block that the guest discards between the two checks wrongly appears to have
-        been zero. By the second query, that block is in the scratch file and is reported correctly.
+
+class SnapshotReader(NbdReader):
+    """Reads a disk that the guest is writing, through QEMU's copy-before-write filter.
+
+    :param scratch_connection: the NBD connection for the allocation status of the scratch space.
+    :param scratch_directory: names the scratch space in messages.
+    """
+
+    def __init__(
+        self,
+        connection: NbdClient,
+        status_connection: NbdClient | None,
+        selection: ExtentSelection,
+        hold: ReaderHold,
+        *,
+        scratch_connection: NbdClient,
+        scratch_directory: Path,
+    ) -> None:
+        super().__init__(connection, status_connection, selection, hold)
+        self._scratch_connection = scratch_connection
+        self._scratch_directory = scratch_directory
+
+    async def find_extents(self) -> None:
+        with self._scratch_errors():
+            await super().find_extents()
+        await self._scratch_connection.close()
+
+    async def read(self, offset: int, length: int) -> bytes:
+        with self._scratch_errors():
+            # QEMU splits a read into single blocks only if the read begins at a block boundary.
+            if 0 < (head := -offset % BLOCK_BYTES) < length:
+                check_range(offset, length, self.size_bytes)
+                first = await super().read(offset, head)
+                return first + await super().read(offset + head, length - head)
+            return await super().read(offset, length)
+
+    @contextmanager
+    def lend(self) -> Iterator[LentConnection | None]:
+        with self._scratch_errors(), super().lend() as connection:
+            yield connection
+
+    async def keep_only(self, needed: Sequence[Extent]) -> None:
+        def find_gaps() -> list[Extent]:
+            data = (extent for extent in needed if not extent.zero)
+            gaps = extents.subtract([Extent(0, self.size_bytes)], data)
+            return heapq.nlargest(_GAPS_MAX, gaps, key=lambda gap: gap.length)
+
+        gaps = await asyncio.to_thread(find_gaps)
+        for first in range(0, len(gaps), _CONCURRENT_DISCARDS):
+            batch = gaps[first : first + _CONCURRENT_DISCARDS]
+            await asyncio.gather(*(self._discard(at, at + length) for at, length, _ in batch))
+
+    async def release(self, finished: Sequence[Extent]) -> None:
+        if data := [extent for extent in finished if not extent.zero]:
+            # After a failed copy, QEMU lets the guest overwrite blocks that are being read, and
+            # fails only later reads. One more read therefore proves that the data is valid.
+            await self.read(data[0].offset, 1)
+            await self._discard(data[0].offset, data[-1].offset + data[-1].length)
+
+    async def _zero_extents(self, parts: Iterable[Extent]) -> list[Extent]:
+        """Exclude the blocks that have data in scratch space.
+
+        QEMU 7.2 can report the status of a copied block from the disk, where the guest has
+        discarded the block. The copy precedes the discard, so the later query includes the block.
         """
-        for _ in range(2):
-            parts = extents.merge(
-                [
-                    Extent(run.offset, run.length, zero=True)
-                    for part in parts
-                    for run in await self.connection.block_status(part.offset, part.length)
-                    if run.flags & READS_AS_ZERO
-                ]
-            )
-        return list(parts)
+        if not (zeros := await super()._zero_extents(parts)):
+            return []
+        start, end = zeros[0].offset, zeros[-1].offset + zeros[-1].length
+        runs = await self._scratch_connection.block_status(start, end - start)
+        copied = (Extent(run.offset, run.length) for run in runs if not run.flags & READS_AS_ZERO)
+        return extents.subtract(zeros, copied)
+
+    async def _discard(self, start: int, end: int) -> None:
+        # QEMU 7.2 aborts if a discard on the snapshot covers only a part of a block.
+        start, end = start + -start % BLOCK_BYTES, end - end % BLOCK_BYTES
+        try:
+            async with asyncio.timeout(_DISCARD_TIMEOUT_SECONDS):
+                await self.connection.discard(start, end - start)
+        except TimeoutError:
+            raise self._scratch_error() from None
+        except BlixardError as error:
+            self._hold.check()
+            # QEMU reports an error of the scratch file after it has stopped preserving the range,
+            # so the error only leaves some space in use.
+            if error.code is Code.CONFLICT:
+                raise
+
+    @contextmanager
+    def _scratch_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except BlixardError as error:
+            # A snapshot fails with EACCES after a failed copy, which NBD transmits as EINVAL.
+            if isinstance(cause := error.__cause__, NbdError) and cause.number == errno.EINVAL:
+                raise self._scratch_error() from error
+            raise
+
+    def _scratch_error(self) -> BlixardError:
+        return BlixardError(
+            Code.CONFLICT,
+            f"reading the disks was interrupted: the scratch space in {self._scratch_directory} is "
+            f"full or has failed, or copying a block there took more than {COPY_TIMEOUT_SECONDS} s",
+        )
 
 
 def find_unchanged_files(

@@ -7,13 +7,13 @@ its host. A reader opens the snapshot itself, and does not involve the guest's Q
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.contract.checkpoints import DiskReader, LentConnection
+from blixard.hypervisor.contract.checkpoints import DiskReader, Extent, LentConnection
 from blixard.hypervisor.disks.checkpoint_names import chain_of
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host.rbd_names import is_rbd
@@ -143,6 +143,12 @@ class _SessionReader:
 
     def lend(self) -> AbstractContextManager[LentConnection | None]:
         return self._hold.guard(self._reader.lend())
+
+    async def keep_only(self, needed: Sequence[Extent]) -> None:
+        """Do nothing, because Ceph keeps a snapshot as a whole."""
+
+    async def release(self, finished: Sequence[Extent]) -> None:
+        """Do nothing, like `keep_only`."""
 
 
 def _log_unexpected_error(error: BaseException) -> None:

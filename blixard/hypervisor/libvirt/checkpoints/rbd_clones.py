@@ -7,12 +7,12 @@ are complete.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Domain, ProgressCallback
 from blixard.hypervisor.contract.checkpoints import DiskReader
 from blixard.hypervisor.contract.clone_source import CloneSource
@@ -69,7 +69,7 @@ class RbdCloner:
         is_complete = False
         try:
             async with self._open_source(source, state) as readers:
-                await in_thread(partial(_prepare_directories, copies, readers, source.spare_bytes))
+                await asyncio.to_thread(_prepare_directories, copies, readers, source.spare_bytes)
                 steps: list[tuple[int, CloneStep]] = []
                 for path, copy in copies.items():
                     base = domain.overlay if path == _ROOT else None

@@ -38,11 +38,12 @@ from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, Observed
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
     ExtentSelection,
     NbdReader,
+    SnapshotReader,
     find_unchanged_files,
 )
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.rbd_checkpoints import RbdCheckpoints
-from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
+from blixard.hypervisor.libvirt.checkpoints.scratch import ScratchSpace, wait_until_full
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
@@ -65,6 +66,7 @@ class CheckpointExports:
 
     :param serial: the locks that serialize the calls for each domain.
     :param tpm_file: returns the path of a domain's TPM state, given its uuid.
+    :param scratch_directory: the directory for scratch files; None for libvirt's own directory.
     """
 
     def __init__(
@@ -75,6 +77,7 @@ class CheckpointExports:
         owner: str,
         tpm_file: Callable[[str], Path],
         rbd: RbdCheckpoints,
+        scratch_directory: Path | None = None,
     ) -> None:
         self._jobs = jobs
         self._guest_pool = guest_pool
@@ -82,6 +85,7 @@ class CheckpointExports:
         self._owner = owner
         self._tpm_file = tpm_file
         self._rbd = rbd
+        self._scratch_directory = scratch_directory
         self._exported_disks: dict[str, DomainDisks] = {}
         self._freeze_backoff = FreezeBackoff()
 
@@ -290,7 +294,7 @@ class CheckpointExports:
             paths = pull_job.JobPaths(
                 uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory
             )
-            scratch = paths.local_path(paths.directory)
+            scratch = ScratchSpace(domain_disks, paths, self._scratch_directory).directory
         watch = spawn(
             _watch_export(hold, reader.connection, scratch),
             name="reading",
@@ -313,8 +317,8 @@ class CheckpointExports:
         paths = pull_job.JobPaths(
             uuid, domain_disks.domain_id, domain_disks.name, self._jobs.directory
         )
-        if domain_disks.files.disks:
-            await make_scratch_files(domain_disks.files, paths)
+        scratch = ScratchSpace(domain_disks, paths, self._scratch_directory)
+        scratch_nodes = await scratch.create(hold.cleanup)
         chain = chain_of(name)
         suspension_reason = (
             self._freeze_backoff.suspension_reason(uuid, chain, time.monotonic()) if quiesce else ""
@@ -324,6 +328,7 @@ class CheckpointExports:
             owner=self._owner,
             domain_disks=domain_disks,
             paths=paths,
+            scratch=scratch_nodes,
             name=name,
             since=since,
             incremental={
@@ -349,9 +354,10 @@ class CheckpointExports:
             self._jobs.schedule_cleanup()
 
         async def connect_export(disk: ObservedDisk, export: str, context: str) -> NbdClient:
+            is_data = (export, context) == (disk.name, nbd.ALLOCATION)
             try:
                 connection = await nbd.connect_client(
-                    paths.local_path(paths.socket), disk.path, lendable=context == nbd.ALLOCATION
+                    paths.local_path(paths.socket), disk.path, lendable=is_data
                 )
             except OSError as error:
                 raise bitmaps.power_changed_error(uuid) from error
@@ -359,7 +365,7 @@ class CheckpointExports:
             await connection.open(export, context)
             return connection
 
-        readers = []
+        readers: list[NbdReader] = []
         for disk in domain_disks.files.disks:
             selection, status_connection = selections[disk.name], None
             if selection is ExtentSelection.CHANGED:
@@ -369,7 +375,20 @@ class CheckpointExports:
             elif selection is ExtentSelection.OWN:
                 status_connection = await connect_export(disk, pull_job.OVERLAY_EXPORT, nbd.DEPTH)
             data = await connect_export(disk, disk.name, nbd.ALLOCATION)
-            readers.append(NbdReader(data, status_connection, selection, hold))
+            if disk.read_only:
+                readers.append(NbdReader(data, status_connection, selection, hold))
+                continue
+            scratch_export = pull_job.scratch_export(disk)
+            readers.append(
+                SnapshotReader(
+                    data,
+                    status_connection,
+                    selection,
+                    hold,
+                    scratch_connection=await connect_export(disk, scratch_export, nbd.ALLOCATION),
+                    scratch_directory=scratch.directory,
+                )
+            )
         return freeze_result, readers
 
     def read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:

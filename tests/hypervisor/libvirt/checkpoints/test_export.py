@@ -76,7 +76,8 @@ async def until_nothing_is_left(host: PrivateHost, domain: Domain) -> None:
 
 
 @pytest.mark.parametrize(
-    "before", ["nbd-server-start", "transaction", "block-export-add", "job-cancel", "blockdev-del"]
+    "before",
+    ["qom-set", "transaction", "blockdev-reopen", "block-export-add", "blockdev-del"],
 )
 async def test_export_is_cleaned_up_if_libvirtd_is_killed_at_any_step(
     private: PrivateHost, monkeypatch: pytest.MonkeyPatch, before: str

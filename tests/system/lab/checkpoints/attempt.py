@@ -181,9 +181,11 @@ class _Attempt:
     def _fill_scratch(self) -> None:
         """Nearly fill the scratch space during replication, or fill it completely during a backup.
 
-        Filling it completely pauses the guest briefly.
+        The guest then overwrites blocks that the job has yet to read.
         """
         with filled(self._source.path(SCRATCH), but_mib=32 if self._backup is None else 0):
+            self._vm.overwrite(BURST_MIB)
+            assert self._source.run("virsh", "domstate", self._vm.uuid).strip() == "running"
             self._wait_for_export_end()
             self._held.close()
             self._vm.wait_for_writes()

@@ -139,6 +139,11 @@ class VmUnderTest:
         host.run("virsh", "qemu-monitor-command", "--hmp", self.uuid, line)
         self._written_mib += mib
 
+    def overwrite(self, mib: int) -> None:
+        """Write new random data over the end of the earlier writes."""
+        self._written_mib -= mib
+        self.write(mib)
+
     def has_export(self, host: Host) -> bool:
         """Return whether an export of the running guest is open or being opened."""
         return any(host.path(SCRATCH).glob(f"domain-*/blixard-{self.uuid}-*"))

@@ -20,7 +20,7 @@ _FILE_PATTERNS = (
     "/etc/libvirt/qemu/*.xml",
     "/run/libvirt/qemu/*.xml",
     "/var/lib/libvirt/qemu/snapshot/*/*",
-    "/var/lib/libvirt/qemu/domain-*/*.qcow2",
+    "/var/lib/libvirt/qemu/domain-*/*.scratch",
 )
 _PROGRAMS = ("qemu-system", "qemu-nbd", "qemu-img", "qemu-storage-daemon")
 

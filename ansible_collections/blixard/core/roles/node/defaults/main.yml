@@ -34,6 +34,8 @@ blixard_pools: []
 blixard_backup_stores: {}
 blixard_backup_keys: {}
 blixard_backup_buckets: {}
+blixard_bulk_mib_per_second: 0
+blixard_scratch_dir: ""
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_nftables_forward_chain: inet filter forward

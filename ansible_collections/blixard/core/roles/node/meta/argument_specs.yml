@@ -278,6 +278,21 @@ argument_specs:
         type: dict
         default: {}
         version_added: 0.17.0
+      blixard_bulk_mib_per_second:
+        description:
+          - The rate limit in MiB/s that a node's backups, restores, clones, disk moves and replication share.
+            Sets C(bulk.max_mib_per_second). V(0) means no limit.
+        type: int
+        default: 0
+        version_added: 0.19.0
+      blixard_scratch_dir:
+        description:
+          - The directory for the blocks that guests overwrite before a backup or replication has read them.
+            The role creates the directory, and sets C(bulk.scratch_dir).
+          - If empty, the blocks are kept in C(/var/lib/libvirt/qemu).
+        type: str
+        default: ""
+        version_added: 0.19.0
       blixard_backup_keys:
         description:
           - The key of each encrypted backup store, by the store's name in C(backup.stores). A key is

@@ -9,6 +9,13 @@
     mode: "0700"
   loop: "{{ blixard_closed_stores }}"
 
+- name: Create the directory for scratch space
+  ansible.builtin.command:
+    # Unlike the module file, this leaves the mode of an existing directory, such as /var/tmp, unchanged.
+    argv: [mkdir, --parents, --mode=0700, "{{ blixard_host_scratch_dir }}"]
+    creates: "{{ blixard_host_scratch_dir }}"
+  when: blixard_host_scratch_dir | length > 0
+
 - name: Create the drop-in directory of the unit
   ansible.builtin.file:
     path: "{{ blixard_stores_unit | dirname }}"

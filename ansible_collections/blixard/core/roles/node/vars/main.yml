@@ -86,6 +86,8 @@ blixard_with_oidc:
     groups: "{{ blixard_oidc_groups | blixard.core.as_list }}"
 
 blixard_host_stores: "{{ {} if blixard_witness | bool else blixard_backup_stores }}"
+blixard_host_scratch_dir: >-
+  {{ '' if blixard_witness | bool else blixard_settings.bulk.scratch_dir | default(blixard_scratch_dir) }}
 blixard_initialized_stores_file: /etc/blixard/initialized-stores
 blixard_backup_key_dir: /etc/blixard/backup-keys
 # A witness runs no VMs, so it gets no key.
@@ -126,6 +128,9 @@ blixard_all_settings: >-
                blixard_with_addresses if blixard_cluster_ips else {},
                {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
                {'backup': {'buckets': blixard_backup_bucket_files}} if blixard_backup_bucket_files else {},
+               {'bulk': {'max_mib_per_second': blixard_bulk_mib_per_second | int}}
+               if blixard_bulk_mib_per_second | int else {},
+               {'bulk': {'scratch_dir': blixard_host_scratch_dir}} if blixard_host_scratch_dir else {},
                blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
                {'backup': {'stores': blixard_host_stores}} if blixard_host_stores else {},
                {'backup': {'read_only': true}} if blixard_recover_rehearsal | default(false) | bool else {},
@@ -217,9 +222,10 @@ blixard_firewall_used: >-
      else ['firewalld', 'nftables'] | zip(blixard_firewalls.stdout_lines | select)
           | selectattr('1', 'eq', 'active') | map('first') | first | default('none') }}
 
-# The backup stores in directories that the daemon's unit makes read-only.
+# The backup stores and the scratch space in directories that the daemon's unit makes read-only.
 blixard_closed_stores: >-
-  {{ ((blixard_settings.backup | default({})).stores | default({}) | combine(blixard_host_stores)).values()
+  {{ (((blixard_settings.backup | default({})).stores | default({}) | combine(blixard_host_stores)).values() | list
+      + [blixard_host_scratch_dir])
      | select('match', '/(boot|etc|home|opt|root|usr|var/backups|var/spool)/') | list }}
 blixard_stores_unit: /etc/systemd/system/blixardd.service.d/backups.conf
 
