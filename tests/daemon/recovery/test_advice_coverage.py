@@ -47,7 +47,6 @@ WITHOUT_COMMANDS = {
     "link_down",
     "link_drops_large_packets",
     "log_disk_slow",
-    "pool_space_low",
     "pool_unsafe_for_ha",
     "quorum_depends_on_relay",
     "replica_damaged",
