@@ -11,8 +11,7 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.support.clusters.daemons import Cluster
-from tests.support.programs.daemon import DaemonProcess, scratch_directory
+from tests.support.programs.daemon import DaemonProcess
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
 
@@ -26,28 +25,6 @@ async def create_vm(endpoint: str, node: str, tmp_path: Path) -> None:
             VmSpec(name="web1", image="tiny:1"), power=Power.STOPPED, on_node=node
         )
         await client.wait_vm("web1", (WaitCondition.DEFINED,))
-
-
-async def test_node_rejoins_and_keeps_its_disks(tmp_path: Path) -> None:
-    with scratch_directory() as root:
-        async with Cluster(root) as cluster, AsyncClient(cluster.endpoint("n2")) as other:
-            lost = cluster.daemons["n1"]  # the first node, which has no cluster.join
-            await create_vm(lost.endpoint, "n1", tmp_path)
-            (disk,) = lost.data_dir.glob("vms/*/root.qcow2")
-            await cluster.kill_process("n1")
-            await other.remove_member("n1", data_lost=True)
-            for name in ("raft", "pki"):
-                (lost.data_dir / name).rename(root / name)
-            await cluster.start_member("n1")
-            token, _ = await other.create_enrolment()
-            async with AsyncClient(lost.endpoint) as client:
-                await client.enter_cluster((cluster.daemons["n2"].ready["grpc"],), token)
-            await cluster.wait_converged()
-            async with AsyncClient(lost.endpoint) as client:
-                assert len((await client.members()).members) == 3
-                found = await client.foreign_domains()
-            assert [(domain.name, domain.left_over) for domain in found] == [("web1", True)]
-            assert disk.exists()
 
 
 async def test_a_single_node_is_restored_from_a_state_backup(

@@ -13,6 +13,7 @@ from blixard.daemon.joining.rejoin import rejoin
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
+from blixard.state.liveness import unreachable_since
 from blixard.state.vm.lost_disks import lost_disks
 from tests.collection.modules.conftest import result_of
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
@@ -140,6 +141,23 @@ async def test_host_without_a_log_keeps_its_running_guests(trio: OperatedCluster
     after = trio.vm("db")
     assert (after.since_ms, after.power_generation) == (before.since_ms, before.power_generation)
     assert not trio.state.old_disks and not trio.state.record_origins
+
+
+async def test_former_installation_is_refused(trio: OperatedCluster) -> None:
+    host = trio["node3"]
+    await trio.run("vm create db --node node3 --memory 64MiB --image tiny --disk 2MiB")
+    await trio.lose("node3")
+    former = shutil.copytree(host.data_dir, host.root / "former", symlinks=True)
+    await reinstall_and_replace(trio)
+    await trio.lose("node3")
+    shutil.rmtree(host.data_dir)
+    former.rename(host.data_dir)
+
+    await host.start()
+
+    await trio.run("node cordon node2", node="node3", code=None)
+    assert not trio.state.cordons and unreachable_since(trio.state, "node3")
+    assert not host.guest_devices()
 
 
 async def test_member_that_answers_is_not_replaced(trio: OperatedCluster) -> None:
