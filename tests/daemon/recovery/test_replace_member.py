@@ -147,7 +147,8 @@ async def test_former_installation_is_refused(trio: OperatedCluster) -> None:
     host = trio["node3"]
     await trio.run("vm create db --node node3 --memory 64MiB --image tiny --disk 2MiB")
     await trio.lose("node3")
-    former = shutil.copytree(host.data_dir, host.root / "former", symlinks=True)
+    former = host.data_dir.rename(host.root / "former")
+    host.data_dir.mkdir()
     await reinstall_and_replace(trio)
     await trio.lose("node3")
     shutil.rmtree(host.data_dir)

@@ -73,6 +73,8 @@ def lose_system_disk(actor: Actor) -> None:
         _discard_trash(host)
         shutil.rmtree(host.data_dir)
         actor.keep_fault(1, 25, 65)
+        # The entry is chosen now, because the host itself could be chosen once it serves again.
+        actor.did(f"joins through {actor.entry.name}")
         join_again(actor, host, replaces=True)
         eventually(world, "a replacement never ends", partial(_replacing, actor, host))
 
