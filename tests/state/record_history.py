@@ -58,6 +58,7 @@ from blixard.model.replicated.backup_operations import (
     ReportBackupProgress,
 )
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
+from blixard.model.replicated.catch_up import FinishScan
 from blixard.model.replicated.ceph_clients import (
     CephClients,
     InvalidateCephClients,
@@ -1063,6 +1064,26 @@ async def membership(node: InProcessNode) -> None:
     ):
         await node.propose(body, proposer)
     assert not {"n5", "n9", "n10"} & set(node.state.members)
+    await member_replacement(node)
+
+
+async def member_replacement(node: InProcessNode) -> None:
+    """Admit a member, replace it, finish its scan, and remove it."""
+    token = EnrolmentRecord("first", "ab" * 32, MemberRole.LEARNER, 1, 0, 2**52)
+    member = MemberRecord("n92", 92, MemberRole.LEARNER)
+    successor = replace(member, id=93, unscanned=("",))
+    for proposer, body in (
+        ("n1", c.CreateEnrolment(token)),
+        ("n1", c.AdmitMember(member, c.FEATURE_LEVEL, "first")),
+        ("n1", c.CreateEnrolment(replace(token, id="second", replaces="n92", replaces_id=92))),
+        ("n1", c.AdmitMember(successor, c.FEATURE_LEVEL, "first")),
+        ("n1", c.AdmitMember(replace(successor, name="n93"), c.FEATURE_LEVEL, "second")),
+        ("n1", c.AdmitMember(successor, c.FEATURE_LEVEL, "second")),
+        ("n92", FinishScan()),
+        ("n1", c.RemoveMember(name="n92", id=93)),
+    ):
+        await node.propose(body, proposer)
+    assert {92, 93} <= set(node.state.removed_members)
 
 
 def join_commands(now_ms: int) -> Iterator[c.Body]:

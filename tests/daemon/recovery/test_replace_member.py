@@ -207,3 +207,5 @@ async def test_removed_host_is_scanned_when_it_joins_again(
     assert await kept_old_disks(trio) == {"rep": "rep 0"}
     assert trio.state.vm("db") is None and read_text(disks["db"]) == "db 0"
     assert not trio["node3"].guest_devices()
+    unused = await trio.client.unused_data(node="node3")
+    assert {data.name for data in unused.entries} == {"db", "rep"}

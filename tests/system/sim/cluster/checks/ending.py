@@ -15,7 +15,7 @@ from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
-from blixard.model.trash import TrashState
+from blixard.model.trash import TrashKind, TrashState
 from blixard.model.unused_data import UnusedKind
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
@@ -180,7 +180,8 @@ def _files(world: World, client: Client) -> Iterator[str]:
     for node, key in world.data.losses.kept_stagings:  # The manual leaves these to the operator.
         Staging(Layout(world[node].data_dir).vms, key).discard()
     for entry in (entry for node in world.hypervisors for entry in client.trash(node=node)):
-        if entry.state is not TrashState.REFUSED or world.state.history_gaps:
+        is_unknown = entry.kind is TrashKind.REPLICA and entry.node in world.data.losses.reinstalled
+        if entry.state is not TrashState.REFUSED or world.state.history_gaps or is_unknown:
             client.purge_trash(entry.id, node=entry.node)
     for node in world.hypervisors:
         for unused in client.unused_data(node=node, pool="default").entries:

@@ -52,6 +52,8 @@ class AcceptedLosses:
         """The node and ID of the replaced files of each live restore whose host was lost."""
         self.orphaned: set[str] = set()
         """The disks that a removed node was creating or deleting, or that no node could reach."""
+        self.reinstalled: set[str] = set()
+        """The nodes that have lost the descriptions of the replicas in their pools."""
         self._requested_at: dict[object, float] = {}
         self._saved: dict[object, Saved] = {}
         self._reverts: dict[str, dict[str, Iterable[int]]] = {}

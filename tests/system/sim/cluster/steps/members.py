@@ -70,6 +70,7 @@ def lose_system_disk(actor: Actor) -> None:
     with listed_in(world.faulty, host.name), listed_in(world.exclusive, actor):
         host.cut_power()
         world.data.losses.destroyed.update(_disks_in_data_directory(actor, host))
+        world.data.losses.reinstalled.add(host.name)
         _discard_trash(host)
         shutil.rmtree(host.data_dir)
         actor.keep_fault(1, 25, 65)
