@@ -11,7 +11,12 @@ from msgspec import inspect
 
 from blixard.model.base import Value
 from blixard.model.replicated import legacy_json
-from blixard.model.requests import ApplyVolumeRequest, CreateVolumeRequest, SetMemberRoleRequest
+from blixard.model.requests import (
+    ApplyVolumeRequest,
+    CreateVolumeRequest,
+    RemoveMemberRequest,
+    SetMemberRoleRequest,
+)
 from blixard.schema.methods import METHODS
 
 REQUESTS = sorted({method.request for method in METHODS}, key=lambda cls: cls.__name__)
@@ -63,7 +68,7 @@ def variants(kind: inspect.Type, maps: list[dict[str, Any]]) -> Iterator[Any]:
 
 def encoded_by_0_13(data: bytes) -> bytes:
     """The algorithm of version 0.13.0, which is correct unless a map resembles a suffix."""
-    if set(msgspec.json.decode(data)) in legacy_json._UNCHANGED_REQUESTS:
+    if set(msgspec.json.decode(data)) in ({"name", "data_lost"}, {"removed", "data_lost"}):
         return data
     for suffix in legacy_json._EMPTY_REQUEST_SUFFIXES:
         if data.endswith(suffix):
@@ -89,7 +94,7 @@ def test_other_requests_keep_their_bytes(cls: type[Value]) -> None:
     for request in variants(inspect.type_info(cls), [{"z": "", "a": "b", "n": 1}]):
         data = msgspec.json.encode(request, order="deterministic")
         released = data
-        if cls is SetMemberRoleRequest:  # The released request has no such field.
+        if cls in (SetMemberRoleRequest, RemoveMemberRequest):  # released without that field
             released = data.replace(b',"dry_run":false', b"")
         if cls in (ApplyVolumeRequest, CreateVolumeRequest):
             released = data.replace(b',"node":""', b"")
