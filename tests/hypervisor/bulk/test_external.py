@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,6 +19,7 @@ from blixard.hypervisor.contract.backend import Disk, Domain
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.contract.pools import DiskMove
 from blixard.hypervisor.storage.copying import keep_going
+from blixard.model.errors import BlixardError
 from blixard.security.sandbox import Limits, Sandbox, fd_path
 from tests.hypervisor.checkpoint_reader import stopped_disk, write_as_guest
 from tests.hypervisor.contract.test_checkpoints import defined
@@ -67,12 +71,27 @@ async def wait_until_paused(host: LibvirtHost, domain: Domain) -> None:
             await asyncio.sleep(0.2)  # libvirt has no event for a paused job
 
 
+def set_job_speeds(host: LibvirtHost, domain: Domain, speed: int) -> None:
+    import libvirt
+
+    from blixard.hypervisor.libvirt.checkpoints.bitmaps import qmp_command
+
+    with closing(libvirt.open(host.uri)) as connection:
+        found = connection.lookupByUUIDString(domain.uuid)
+        for job in qmp_command(found, "query-block-jobs"):
+            with suppress(BlixardError):  # The job of a small disk may have ended.
+                qmp_command(found, "block-job-set-speed", device=job["device"], speed=speed)
+
+
 @pytest.mark.libvirt
 @pytest.mark.long
 @pytest.mark.parametrize("kind", [JobKind.CLONE, JobKind.MOVE])
 async def test_block_job_is_paused_and_can_be_abandoned_and_repeated(
-    libvirt_host: LibvirtHost, kind: JobKind
+    libvirt_host: LibvirtHost, monkeypatch: pytest.MonkeyPatch, kind: JobKind
 ) -> None:
+    from blixard.hypervisor.libvirt.checkpoints import backup_job
+    from blixard.hypervisor.libvirt.domain import block_copy
+
     host, budget = libvirt_host, BulkBudget(MIB)
     source, target = (str(host.root / "volumes" / name) for name in ("a.qcow2", "b.qcow2"))
     await host.backend.create_volume(source, DATA_BYTES)
@@ -81,6 +100,15 @@ async def test_block_job_is_paused_and_can_be_abandoned_and_repeated(
     clone = host.domain(disks=(Disk(name="data", path=target),))
     move = DiskMove(uuid=domain.uuid, source=source, target=target, overlay=None)
     is_cancelled = False
+
+    def slowed(start: Callable[..., object], *arguments: object, **keywords: object) -> object:
+        """Keep QEMU from finishing the copy before the first measurement."""
+        result = start(*arguments, **keywords)
+        set_job_speeds(host, domain, 16 * MIB)
+        return result
+
+    monkeypatch.setattr(backup_job, "begin", partial(slowed, backup_job.begin))
+    monkeypatch.setattr(block_copy, "start", partial(slowed, block_copy.start))
 
     async def on_progress(_done: int, _total: int) -> bool:
         return not is_cancelled
@@ -100,6 +128,7 @@ async def test_block_job_is_paused_and_can_be_abandoned_and_repeated(
 
     is_cancelled, copying = False, start_task(copy())
     await wait_until_paused(host, domain)
+    await asyncio.to_thread(set_job_speeds, host, domain, 0)
     if kind is JobKind.MOVE:  # The next daemon finds the copy paused.
         await cancel_all(copying)
         assert await host.backend.move_disk(replace(move, may_start=False), keep_going)
