@@ -63,7 +63,13 @@ async def plan(
     session.show(found, lambda: "".join(f"{line}\n" for line in lines))
 
 
-@command("cluster recovery restore-vms")
+@command(
+    "cluster recovery restore-vms",
+    option_groups={
+        "Options for single nodes": "--node --lost-node --dry-run",
+        "Options after a state restore": "--hosts-are-off --lost-pool --add",
+    },
+)
 async def restore_vms(
     session: Session,
     hosts_are_off: Annotated[
