@@ -19,11 +19,11 @@ SUMMARY_MAX = 60
 COLUMNS = 80
 UNGROUPED_MAX = 7
 VERBS = frozenset(
-    """Acquire Allow Attach Back Cancel Change Check Connect Copy Cordon Create Delete Export Fail
-    Finish Follow Free Grow Import Initialize Inspect Join Keep Limit List Make Manage Migrate
-    Move Pause Print Read Rebalance Release Remove Rename Renew Replace Reset Restore Resume
-    Revert Revoke Run Save Schedule Set Show Shut Start Stop Take Tell Transfer Turn Validate
-    Verify Wait""".split()  # noqa: SIM905
+    """Accept Acquire Allow Attach Back Cancel Change Check Connect Copy Cordon Create Delete
+    Export Fail Finish Follow Free Grow Import Initialize Inspect Join Keep Limit List Make
+    Manage Migrate Move Pause Print Read Rebalance Release Remove Rename Renew Replace Reset
+    Restore Resume Revert Revoke Run Save Schedule Set Show Shut Start Stop Take Tell Transfer
+    Turn Validate Verify Wait""".split()  # noqa: SIM905
 )
 PUBLIC_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA\n"
 
