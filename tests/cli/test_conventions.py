@@ -20,7 +20,7 @@ COLUMNS = 80
 UNGROUPED_MAX = 7
 VERBS = frozenset(
     """Accept Acquire Allow Attach Back Cancel Change Check Connect Copy Cordon Create Delete
-    Export Fail Finish Follow Free Grow Import Initialize Inspect Join Keep Limit List Make
+    Export Fail Find Finish Follow Free Grow Import Initialize Inspect Join Keep Limit List Make
     Manage Migrate Move Pause Print Read Rebalance Release Remove Rename Renew Replace Reset
     Restore Resume Revert Revoke Run Save Schedule Set Show Shut Start Stop Take Tell Transfer
     Turn Validate Verify Wait""".split()  # noqa: SIM905
