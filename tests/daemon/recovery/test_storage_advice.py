@@ -204,6 +204,26 @@ async def test_ordered_changes_and_crashes_are_no_rollback(
     assert "rolled_back" not in await cluster.run("audit list -o json")
 
 
+async def test_store_reveals_a_rolled_back_single_host(cluster: OperatedCluster) -> None:
+    host = cluster["node1"]
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    await host.power_off()
+    snapshot = take_snapshot(host.data_dir)
+    await host.start()
+    await cluster.run("vm start web")
+    data = cluster.write("web", "newer")
+    await cluster.run("vm backup create web")
+    await host.power_off()
+    roll_back(host.data_dir, snapshot)
+    await host.start()
+    await cluster.follow("vm_rolled_back", "vm/web", "backup restore web --replace")
+    await host.restart()
+    await cluster.run("vm start web")
+    await cluster.run("vm backup create web")
+    await cluster.assert_runs_with("web", data)
+
+
 async def test_outdated_log_is_refused_under_the_next_leader(cluster: OperatedCluster) -> None:
     if not isinstance(cluster, SimulatedCluster):
         pytest.skip("a real engine would end the test's process")

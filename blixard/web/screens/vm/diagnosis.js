@@ -8,7 +8,7 @@ import { capitalize, count, dateTime, mib } from "../../lib/format.js";
  * @property {string} title
  * @property {string} text
  * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit" | "restore" | "recreate"
- *   | "restoreFirmware" | "recreateFirmware")[]} [remedies] Names of actions.
+ *   | "restoreFirmware" | "recreateFirmware" | "keepDisks")[]} [remedies] Names of actions.
  */
 
 /**
