@@ -233,7 +233,7 @@ _VOLUME = _group(
 )
 _UNUSED = _group(
     "unused",
-    """Find, take back or delete the data that no VM uses.
+    """List, take back or delete the data that no VM uses.
 
     The list has deleted VMs, old disks, the trash, orphans, and the disks of other clusters.
     """,

@@ -22,10 +22,11 @@ from blixard.hypervisor.contract.storage import ListedDisk
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolRecord
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.unused.expected import expected_on
 from blixard.reconcile.unused.files import list_claimed_uuids
 from blixard.reconcile.vm.plan import is_off
 from blixard.state.pools.disks import problem_on
-from blixard.state.pools.orphans import expected_on, is_misplaced, is_restoring, is_unscanned
+from blixard.state.pools.orphans import is_misplaced, is_restoring, is_unscanned
 
 _log = structlog.get_logger(__name__)
 

@@ -27,10 +27,11 @@ from blixard.reconcile.deletion.evidence import find_disks
 from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.deletion.guest_data import Part
 from blixard.reconcile.unused import files
+from blixard.reconcile.unused.expected import expected_on
 from blixard.reconcile.unused.files import OLD_PREFIX, ListedData
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import is_shared
-from blixard.state.pools.orphans import expected_on, is_restoring, is_unscanned
+from blixard.state.pools.orphans import is_restoring, is_unscanned
 from blixard.state.vm.retention import vm_of
 
 _ID_DIGITS = 12

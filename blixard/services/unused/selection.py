@@ -17,13 +17,14 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.trash import TrashKind, TrashState
 from blixard.reconcile.deletion.guest_data import GuestData
+from blixard.reconcile.unused.expected import expected_on
 from blixard.reconcile.unused.finder import Finder, UnrecordedData
 from blixard.reconcile.vm.image_copies import remove_unused_copies
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.replicas import check_local_node
 from blixard.state.cluster import ClusterState
-from blixard.state.pools.orphans import expected_on, recorded_disks
+from blixard.state.pools.orphans import recorded_disks
 from blixard.state.vm.retention import vm_of
 
 
