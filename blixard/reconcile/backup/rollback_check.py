@@ -17,12 +17,15 @@ from blixard.aiokit.tasks import spawn
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
 
 _log = structlog.get_logger(__name__)
+
+ATTEMPTS_MAX = 5
+"""The autostart after the same boot can change a VM during its check."""
 
 
 def start_rollback_checks(
@@ -54,10 +57,18 @@ async def _check_against_store(ports: BackupPorts, store: str) -> None:
         _log.exception("unexpected error while comparing the disks with a store", store=store)
         return
     for uuid, newest in backups.items():
+        await _check_vm(ports, uuid, newest)
+
+
+async def _check_vm(ports: BackupPorts, uuid: str, backups: Sequence[VmBackup]) -> None:
+    for _ in range(ATTEMPTS_MAX):
         try:
-            await ports.captures().check(uuid, backups=newest)
+            await ports.captures().check(uuid, backups=backups)
         except BlixardError as error:
             _log.info("failed to compare disks with a backup", uuid=uuid, error=error.message)
+            if error.code is Code.CONFLICT:
+                continue
+        return
 
 
 def _newest_backups(store: OpenStore, uuids: Sequence[str]) -> dict[str, list[VmBackup]]:
