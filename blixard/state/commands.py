@@ -111,7 +111,6 @@ from blixard.state.nodes import (
 )
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
-from blixard.state.pools import empty as empty_pools
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
 from blixard.state.replication import old_disks, split_brains
@@ -121,6 +120,7 @@ from blixard.state.vm import (
     clones,
     crashes,
     disk_damage,
+    empty_pools,
     firmware_state,
     handover,
     live_changes,

@@ -39,8 +39,8 @@ from blixard.reconcile.vm.image_copies import ImageCopier
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.pools.disks import disks_of
-from blixard.state.pools.empty import accept_command
 from blixard.state.pools.fencing import report_of, verdict
+from blixard.state.vm.empty_pools import accept_command
 
 _log = structlog.get_logger(__name__)
 

@@ -15,7 +15,7 @@ from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import access_blocker, disks_of, is_shared
-from blixard.state.pools.empty import accept_command, empty_nodes
+from blixard.state.vm.empty_pools import accept_command, empty_nodes
 
 
 class PoolChoice(NamedTuple):

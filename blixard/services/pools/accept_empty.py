@@ -13,7 +13,7 @@ from blixard.services.pools.service import pool_view, require_pool, wait_until_e
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import problem_on
-from blixard.state.pools.empty import affected_disks
+from blixard.state.vm.empty_pools import affected_disks
 
 _memo_decoder = msgspec.msgpack.Decoder(tuple[tuple[str, ...], tuple[str, ...]])
 

@@ -33,8 +33,8 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.restore_pause import refuse_in_rehearsal
 from blixard.state.pools import disks, fencing
-from blixard.state.pools.empty import empty_nodes
 from blixard.state.pools.records import fixed_fields
+from blixard.state.vm.empty_pools import empty_nodes
 
 EXAMINE_SECONDS = 8.0
 """How long SetPool waits for the nodes to check the pool.

@@ -17,11 +17,12 @@ from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
-from blixard.state.pools import disks, empty, fencing
+from blixard.state.pools import disks, fencing
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
 from blixard.state.replication.split_brains import TWO_WRITERS
+from blixard.state.vm import empty_pools
 
 FREE_SPACE_MIN = 0.1
 
@@ -46,7 +47,7 @@ def pools(facts: Facts) -> Iterator[Problem]:
         if facts.tenants is None or any(map(pool.spec.admits, facts.tenants)):
             # The last report of an unreachable node says nothing about the pool's current state.
             nodes = [node for node in pool.reports if not unreachable_since(state, node)]
-            empty_nodes = empty.empty_nodes(state, pool)
+            empty_nodes = empty_pools.empty_nodes(state, pool)
             others = [node for node in nodes if node not in empty_nodes]
             yield from _empty(facts, pool, empty_nodes, in_use)
             yield from _unavailable(facts, pool, others, in_use)
@@ -61,7 +62,7 @@ def _empty(
     if not nodes:
         return
     name, storage = pool.spec.name, "export" if pool.spec.shared else "drive"
-    commands = dict.fromkeys(f"'{empty.accept_command(pool, node)}'" for node in nodes)
+    commands = dict.fromkeys(f"'{empty_pools.accept_command(pool, node)}'" for node in nodes)
     has_disks = any((name, node) in in_use for node in nodes)
     yield Problem(
         kind=ProblemKind.POOL_EMPTY,
