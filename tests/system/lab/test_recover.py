@@ -29,6 +29,13 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3 * TIM
 POOL_PATH = "/mnt/shared/fast"
 """Outside the hosts' own disks, so that the pool survives a reinstallation."""
 WAIT_SECONDS = 300
+ENVIRONMENT = {
+    "ANSIBLE_NOCOLOR": "1",
+    "ANSIBLE_PIPELINING": "1",
+    # Without keepalives, SSH waits forever on an earlier run's connection to a killed host.
+    "ANSIBLE_SSH_ARGS": "-o ControlMaster=auto -o ControlPersist=60s -o ServerAliveInterval=15",
+    "ANSIBLE_TIMEOUT": "60",
+}
 
 
 @pytest.fixture
@@ -53,7 +60,7 @@ def play(lab: Lab, playbook: str, *options: str, fails: bool = False) -> str:
     done = subprocess.run(
         [*program, f"blixard.core.{playbook}", f"-eblixard_wheel={wheel()}", *options],
         cwd=ROOT,
-        env=os.environ | {"BLIXARD_LAB": lab.name, "ANSIBLE_NOCOLOR": "1", "ANSIBLE_TIMEOUT": "60"},
+        env=os.environ | ENVIRONMENT | {"BLIXARD_LAB": lab.name},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
