@@ -25,7 +25,7 @@ from tests.system.lab.ha.cluster import (
 )
 from tests.system.lab.moves.host import Host
 from tests.system.lab.test_unhealthy_hosts import MOUNT, mount_pool
-from tests.system.lab.test_vxlan import SECONDS, shell, succeeds
+from tests.system.lab.test_vxlan import SECONDS
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -75,7 +75,7 @@ def cluster() -> Iterator[HaCluster]:
 
 
 def test_guest_returns_to_the_lan_without_a_reboot(cluster: HaCluster) -> None:
-    client, env = cluster.client, cluster.env
+    client = cluster.client
     image = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
     subprocess.run([ROOT / "scripts/guest-image", image], check=True, capture_output=True)
     client.upload_image(image, "tiny", "1")
@@ -85,11 +85,16 @@ def test_guest_returns_to_the_lan_without_a_reboot(cluster: HaCluster) -> None:
     spec = {"image": "tiny", "memory_mib": 160, "pool": "nas", "nics": (NicSpec(network="lan"),)}
     (guest,) = cluster.create_guests(["node3"], protect=Protect(), **spec)
     client.wait_vm(guest.name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
+
+    def shell(script: str) -> str:
+        items = client.exec_vm(guest.name, ("sh", "-c", script))
+        return b"".join(item.stdout for item in items).decode()
+
     prefix = cluster.hosts["node1"].address.rpartition(".")[0]
-    shell(env, guest.name, f"ip link set eth0 up; ip address add {prefix}.100/24 dev eth0")
-    ping = f"ping -c 1 -W 1 {prefix}.1"
-    wait_for(lambda: succeeds(env, guest.name, ping), "the guest is on the LAN")
-    boot_id = shell(env, guest.name, BOOT_ID)
+    shell(f"ip link set eth0 up; ip address add {prefix}.100/24 dev eth0")
+    ping = f"ping -c 1 -W 1 {prefix}.1 >/dev/null && echo reached"
+    wait_for(lambda: shell(ping), "the guest is on the LAN")
+    boot_id = shell(BOOT_ID)
     cluster.wait_protected([guest])
     wait_for(lambda: all(m.standby_addresses for m in client.members().members), "two links")
     cluster.make_leader("node3")
@@ -97,10 +102,10 @@ def test_guest_returns_to_the_lan_without_a_reboot(cluster: HaCluster) -> None:
     on_switches("ip link set $(ip -br link | grep -o '^vb-[^@]*node3') down")
     pulled_at = time.time()
     wait_for(lambda: client.vm(guest.name).node != "node3", "the VM has left")
-    wait_for(lambda: succeeds(env, guest.name, ping), "the guest is back on the LAN")
+    wait_for(lambda: shell(ping), "the guest is back on the LAN")
     offline = time.time() - pulled_at
     print(f"back on the LAN after {offline:.0f} s; a failover begins after {EXPIRY_SECONDS} s")
-    assert shell(env, guest.name, BOOT_ID) == boot_id
+    assert shell(BOOT_ID) == boot_id
     cluster.check_no_reset()
     cluster.check_no_expiry()
 
