@@ -184,7 +184,8 @@ def _libvirt_backup(domain: Any, root: Path) -> Iterator[None]:
     domain.backupBegin(
         f'<domainbackup mode="pull"><server transport="unix" socket="{directory}/nbd"/><disks>'
         f'<disk name="vda" type="file"><scratch file="{directory}/scratch"/></disk>'
-        "</disks></domainbackup>"
+        "</disks></domainbackup>",
+        None,
     )
     try:
         yield
