@@ -65,7 +65,7 @@ class PoolCalls:
                 )
 
     async def _move_disk(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
-        state = await self._call(move, block_copy.inspect)
+        state, is_to_file = await self._call(move, block_copy.inspect), not is_rbd(move.target)
         if move.may_start and not state.has_pivoted and state.progress is None:
             await self.exports.before_disk_change(move.uuid, _REASON)
             if not state.is_open:
@@ -73,7 +73,7 @@ class PoolCalls:
                 return await self.client.storage.move_idle_disk(move, on_progress)
             if not await self._create_target(move, on_progress):
                 return False
-            if move.overlay is not None and not (state.has_base or is_rbd(move.target)):
+            if move.overlay is not None and is_to_file and not state.has_base:
                 await self._hide_base(move.overlay)
             find_connection = self.client.storage.rbd.connection
             start = partial(block_copy.start, activate=activate_disks)
@@ -84,9 +84,7 @@ class PoolCalls:
             await self._set_paused(move, is_paused=False)
         is_cancelled, copy = False, ExternalCopy(lambda paused: self._set_paused(move, paused))
         earlier_bytes = 0 if state.progress is None or move.may_start else state.progress[0]
-        async with (
-            nullcontext() if is_rbd(move.target) else current_job().writing(Path(move.target))
-        ):
+        async with current_job().writing(Path(move.target)) if is_to_file else nullcontext():
             while state.progress is not None:
                 is_cancelled = is_cancelled or not await on_progress(*state.progress)
                 if is_cancelled or state.is_ready:

@@ -30,7 +30,6 @@ import libvirt
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.disks.checkpoint_names import chain_of
 from blixard.hypervisor.disks.qemu_img import BlockNode
-from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
     DomainDisks,
     ObservedDisk,
@@ -117,7 +116,7 @@ def needs_block_job(domain_disks: DomainDisks) -> bool:
     transaction can insert a filter only as part of a job. Such a filter has no timeout, and fails
     the guest's write if the copy fails.
     """
-    return any(is_rbd(disk.path) for disk in domain_disks.writable)
+    return domain_disks.writable != domain_disks.files.writable
 
 
 def prepare(
