@@ -41,6 +41,7 @@ NOT_IN_A_SITE = {
     "act on an incident": "deleted_vm old_disk operation operation_wait support vm_recover",
     "needs a copy in progress": "vm_live_copy",
     "need a lost or orphaned disk": "orphaned_disk pool_accept_empty trash vm_recreate_disk",
+    "need the data of a former VM or cluster": "pool_import unused_data",
     "surrounds the maintenance of a host": "maintenance_lock",
     "follows a state restore": "restore_pause",
     "would keep the images and the pool from being deleted": "vm_retention",
