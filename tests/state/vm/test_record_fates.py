@@ -36,6 +36,7 @@ from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import Cloning, Restoring, VmRecord, VmReport
+from blixard.model.replicated.rollbacks import Captures, Rollback
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, SnapshotScope
 from blixard.model.standby import StandbyRecord
@@ -143,6 +144,8 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "clone_target": ("n3", RESET, REFUSED, RESET, RESET),
     "unexamined": (True, KEPT, RESET, RESET, KEPT),  # The next report replaces the value.
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
+    "captures": (Captures(0, at_ms=7), KEPT, NEW, RESET, KEPT),  # It is valid for one epoch only.
+    "rollback": (Rollback(("",), 1, 7, 0), RESET, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {
     "disk_bytes": {"spec": replace(BASE.spec, disk_mib=1)},

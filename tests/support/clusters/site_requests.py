@@ -44,6 +44,7 @@ _FIELDS: dict[str, dict[str, Any]] = {
     "CheckPolicy": {"text": "forbid (principal, action, resource) when { false };"},
     "SetDeviceClass": {"spec": {"name": "gpu", "ids": ["10de:1eb8"]}},
     "ApplyVolume": {"name": "data", "size_mib": 1024, "pool": POOL},
+    "RemoveMember": {"name": "n3", "data_lost": True},
     "SetMemberRole": {"name": "n3", "role": "learner"},
     "AcquireMaintenanceLock": {"owner": "alice"},
     "ReleaseMaintenanceLock": {"owner": "alice"},
