@@ -80,7 +80,9 @@ class OutputFile:
         """Return the file's device, and the space gained since the last call. Blocking."""
         with (
             file_errors(f"writing {self.path}"),
-            suppress(FileNotFoundError),  # The writer creates the file later, or has renamed it.
+            suppress(
+                FileNotFoundError, NotADirectoryError
+            ),  # The writer creates the file later, or has renamed it.
             closing_fd(os.open(self.path, os.O_RDONLY | os.O_NONBLOCK)) as fd,
         ):
             if write_back:
