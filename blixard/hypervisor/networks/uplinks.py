@@ -55,8 +55,9 @@ class UplinkMonitor:
             return ""
         detail = f" (no traffic passes {', '.join(sorted(uplinks))})" if uplinks else ""
         return (
-            f"the bridge {bridge} has lost its uplink{detail}: restore the uplink, or add {bridge} "
-            "to the setting vm.isolated_bridges and restart blixardd"
+            f"the bridge {bridge} has lost its uplink{detail}: restore the uplink (only if its "
+            f"guests need no other host, add {bridge} to the setting vm.isolated_bridges and "
+            "restart blixardd)"
         )
 
     def tunnel_problem(self, device: str) -> str:

@@ -17,7 +17,9 @@ _FaultsByPeer = dict[str, list[LinkFault]]
 
 def down(facts: Facts) -> Iterator[Problem]:
     """Report the links that pass no packets."""
+    duplicates = {problem.node: problem for problem in _duplicate_addresses(facts)}
     for node, by_peer in _by_likely_cause(facts, drops_only_large=False):
+        duplicates.pop(node, None)  # A subject has one problem of each kind.
         cut = [peer for peer in by_peer if links.is_cut(facts.state, node, peer)]
         effect = f"; {node} has no other link to {join_names(cut)}" if cut else ""
         yield Problem(
@@ -25,11 +27,31 @@ def down(facts: Facts) -> Iterator[Problem]:
             subject=f"node/{node}",
             severity=Severity.CRITICAL if cut else Severity.WARNING,
             summary=f"{_name(node, by_peer)} is down at {_addresses(by_peer)}",
-            detail=f"probes get no answer from {_ends(by_peer)}{effect}",
+            detail=f"these probes get no answer: {_probes(node, by_peer)}{effect}",
             remedy=f"check the cable, the switch and the firewall between {node} and "
-            f"{join_names(by_peer)}",
+            f"{join_names(by_peer)}, and that each host has the address that its settings name",
             node=node,
         )
+    yield from duplicates.values()
+
+
+def _duplicate_addresses(facts: Facts) -> Iterator[Problem]:
+    """Report each standby address that two members name. The wrong host answers the probes."""
+    members = sorted(facts.state.members.values(), key=lambda member: member.name)
+    owners = {member.address: member.name for member in members}
+    for member in members:
+        for address in member.standby_addresses or ():
+            if (owner := owners.setdefault(address, member.name)) != member.name:
+                yield Problem(
+                    kind=ProblemKind.LINK_DOWN,
+                    subject=f"node/{member.name}",
+                    severity=Severity.WARNING,
+                    summary=f"nodes {owner} and {member.name} have the same address {address}",
+                    detail="only one of these nodes can be reached at that address",
+                    remedy="correct cluster.standby_addresses on the host that lacks the address, "
+                    "and restart its blixardd",
+                    node=member.name,
+                )
 
 
 def dropping_large_packets(facts: Facts) -> Iterator[Problem]:
@@ -77,6 +99,15 @@ def _name(node: str, by_peer: _FaultsByPeer) -> str:
 def _addresses(by_peer: _FaultsByPeer) -> str:
     faults = (fault for faults in by_peer.values() for fault in faults)
     return join_names({fault.address.rpartition(":")[0] for fault in faults})
+
+
+def _probes(node: str, by_peer: _FaultsByPeer) -> str:
+    probes = {
+        f"from {peer if f.peer == node else node} to the {f.role} address {f.address} of {f.peer}"
+        for peer, faults in by_peer.items()
+        for f in faults
+    }
+    return join_names(probes)
 
 
 def _ends(by_peer: _FaultsByPeer) -> str:

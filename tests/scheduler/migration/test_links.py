@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.ha import HaState
@@ -70,6 +71,16 @@ def test_one_cable_is_one_problem(site: Site) -> None:
         report(site, node, "b-n2:1")
     (problem,) = down(Facts(state=site.state, node="n3", now_ms=site.now_ms))
     assert problem.summary == "the link from node n2 to n1, n3 is down at b-n1, b-n2, b-n3"
+    assert "from n1 to the standby address b-n2:1 of n2" in problem.detail
+
+
+def test_standby_address_of_another_node_is_a_problem(site: Site) -> None:
+    members = site.state.members
+    wrong = replace(members["n3"], standby_addresses=members["n2"].standby_addresses)
+    state = replace(site.state, members=members.insert("n3", wrong))
+    assert not list(down(Facts(state=site.state, node="n3", now_ms=site.now_ms)))
+    (problem,) = down(Facts(state=state, node="n3", now_ms=site.now_ms))
+    assert problem.summary == "nodes n2 and n3 have the same address b-n2:1"
 
 
 def test_node_that_renews_through_a_peer_is_not_shown_as_dead() -> None:
