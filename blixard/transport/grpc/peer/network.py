@@ -7,6 +7,7 @@ that forwards packets between nodes behind NAT.
 from __future__ import annotations
 
 import asyncio
+import gc
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -38,6 +39,7 @@ from blixard.transport.limits import Limits
 from blixard.transport.peer_streams import PeerStreams, StreamHandler
 from blixard.transport.strategy.addresses import AddressSelector
 
+_CALLS_END_SECONDS = 5.0
 TRANSPORT_NAME = "peer"
 FOLLOW_CHECK_SECONDS = 10.0
 """How often an agent checks the addresses of the member that it follows. Agents can be many."""
@@ -185,6 +187,9 @@ class PeerNetwork:
             await sender.close()
         if (proposer := self._proposers.pop(member, None)) is not None:
             await proposer.close()
+        # A closed channel reconnects until its last call is freed, and ended calls stay in the
+        # reference cycles of their exceptions. A replacement host would see those attempts.
+        asyncio.get_running_loop().call_later(_CALLS_END_SECONDS, gc.collect)
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
         """Queue Raft messages for one member and return immediately."""
