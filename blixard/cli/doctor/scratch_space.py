@@ -29,7 +29,17 @@ def check_scratch_space(facts: Facts) -> Iterator[Finding]:
     The directory is often on a small root file system, separate from the VMs' disks.
     """
     free = facts.scratch_free_bytes
-    if free is None or facts.requirements.backend != "libvirt":
+    if facts.requirements.backend != "libvirt":
+        return
+    if free is None:
+        if facts.scratch_dir:
+            yield Finding(
+                check="scratch",
+                level=Level.WARN,
+                message=f"{facts.scratch_dir} is missing or inaccessible; backups and replication "
+                "of running guests need this directory",
+                remedy="create or mount the directory, or change bulk.scratch_dir",
+            )
         return
     shown = f"{facts.scratch_dir or DIRECTORY}: {free / (1 << 30):.1f} GiB free"
     if free >= LOW_BYTES:

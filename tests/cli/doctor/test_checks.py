@@ -403,6 +403,11 @@ def test_low_scratch_space_is_a_warning(gib: int, level: Level) -> None:
     assert finding_of(replace(GOOD, scratch_free_bytes=gib << 30), "scratch").level is level
 
 
+def test_missing_scratch_directory_is_a_warning() -> None:
+    facts = replace(GOOD, scratch_dir="/srv/scratch", scratch_free_bytes=None)
+    assert "/srv/scratch is missing" in finding_of(facts, "scratch").message
+
+
 def test_port_that_opens_on_first_use_is_not_reported_as_a_fault() -> None:
     facts = replace(GOOD, ports=(Port(setting="p2p.bind_address", number=7003),))
     assert finding_of(facts, "port").message == "7003 (p2p.bind_address): free; opened on first use"
