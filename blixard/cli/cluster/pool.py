@@ -239,6 +239,7 @@ async def accept_empty(
         if names:
             lines.append(f"{label}: {', '.join(names)}")
     if reply.vms or reply.volumes:
+        lines.append("stop the guests that still run with 'blixard vm stop --force'")
         lines.append("'blixard status' shows how to get their data back")
     session.show_result(reply, _result(reply.pool, "\n".join(lines)))
 

@@ -52,7 +52,7 @@ async def recreate_disk(
     if firmware_state:
         disk, blank = "the firmware state", "a blank state"
     if not reply.changed:
-        message = f"{disk} of VM {name} is not lost: a node checks its stopped VMs once a minute"
+        message = f"{disk} of VM {name} is not lost: 'blixard status' names the lost disks"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     vm = present(reply.vm, "vm")
     note = f"{disk} is replaced with {blank}, whose backups will displace the earlier backups"

@@ -77,7 +77,8 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
             f"old disk {best.id} may be the newest copy: see "
             f"'blixard vm recovery-points {vm.name}'. Otherwise, {remedy}"
         )
-    return f"{remedy}. Without any copy, vm recreate-disk gives the VM a blank disk"
+    option = "" if "" in lost_disks(vm) else " --volume"
+    return f"{remedy}. Without any copy, vm recreate-disk{option} gives the VM a blank disk"
 
 
 def _has_lost_disks(facts: Facts, vm: VmRecord, old_disk: str) -> bool:

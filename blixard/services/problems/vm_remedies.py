@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.ha import HaMode
+from blixard.model.replicated.members import REPLACEMENT_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler import faults
@@ -30,10 +31,14 @@ from blixard.state.vm.firmware_state import (
 )
 from blixard.state.vm.verification import corrupt_disks, corruption_remedy, is_verifying
 
+_RECOVERY_PAGE = "docs/operations/recovery.md"
+
 
 def for_lost_host(facts: Facts, vm: VmRecord) -> str:
     """Return how to get a VM back, or to finish its deletion, while its node is unreachable."""
     remedy = f"bring back node {vm.node}"
+    if vm.location.pool and not vm.location.is_shared and facts.state.level >= REPLACEMENT_LEVEL:
+        remedy += f", reinstalled if only pool {vm.location.pool} has survived ({_RECOVERY_PAGE})"
     if vm.moving:
         remedy += f", or end the migration: see 'blixard operation show {vm.moving}'"
     elif advice := return_advice(facts.state, vm):
@@ -91,8 +96,8 @@ def for_rollback(facts: Facts, vm: VmRecord) -> str:
     else:
         newer = damaged_disks_advice(facts.state, replace(vm, standbys=UNSET))
     return (
-        f"to return to the newer copy, {newer}. To give up the newer data instead, an "
-        "administrator can keep the older disks with vm recover --keep-disks"
+        f"put the newer files back, or return to the newer copy: {newer}. To give up the newer "
+        "data instead, an administrator can keep the older disks with vm recover --keep-disks"
     )
 
 
