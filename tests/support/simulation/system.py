@@ -118,6 +118,8 @@ class System:
         queues = SimpleNamespace(SimpleQueue=threads.SimpleQueue, Empty=queue.Empty)
         patch.setattr("blixard.backups.store_handle.queue", queues)
         patch.setattr("blixard.backups.store_handle.Thread", threads.Thread)
+        patch.setattr("blixard.backups.turns._turn_ended", threads.Condition())
+        patch.setattr("blixard.backups.turns._turns", {})
         patch.setattr("blixard.aiokit.abandonable.Thread", threads.Thread)
         patch.setattr("blixard.usage.recorder.CallThreads", threads.CallThreads)
         patch.setattr("blixard.client.blocking.LoopThread", threads.LoopThread)

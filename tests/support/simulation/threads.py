@@ -7,6 +7,7 @@ import queue
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from concurrent.futures import Future
+from contextlib import nullcontext
 from contextvars import copy_context
 from typing import Any, TypeVar
 
@@ -95,6 +96,16 @@ class SimpleQueue:
             wait(self._arrival)
             timer.cancel()
         return self._items.popleft()
+
+
+class Condition(nullcontext[None]):
+    """Replaces `threading.Condition` for waiters that check their condition after each wakeup."""
+
+    def wait(self, timeout: float) -> None:
+        sleep(timeout / 10)
+
+    def notify_all(self) -> None:
+        pass
 
 
 class CallThreads:
