@@ -168,6 +168,14 @@ class Operator:
             lambda: all(problem_on(cluster.state.pools[name], node) for node in cluster.hosts)
         )
 
+    async def empty_pool(self, name: str) -> None:
+        cluster = self.cluster
+        for path in (cluster.root / name).iterdir():
+            shutil.rmtree(path)
+        await cluster.until(
+            lambda: all(report.is_empty for report in cluster.state.pools[name].reports.values())
+        )
+
     async def balance(self, name: str) -> None:
         create = "vm create @-{} --image tiny --memory 2GiB --disk 2MiB;"
         await self.run(name, "node cordon node2; node cordon node3")

@@ -118,6 +118,12 @@ RESOURCES = Table(
             "vm backup schedule prune former; vm backup schedule delete former",
             f"{_BACKUP}; vm backup schedule set former {_SCHEDULE}",
         ),
+        "emptied": Row(
+            f"{_STOP}; !empty_pool @; pool accept-empty @ --yes;"
+            "vm backup restore @ --replace --yes --start",
+            "!make_directory ~/@; pool create @ --path ~/@ --plain-directory --shared;"
+            f"vm update @ --pool @; {_BACKUP}",
+        ),
         "access": Row(
             "token revoke former; token create --name new --role viewer; !replace_enrolment;"
             "node lock renew alice; node lock release alice; node lock acquire bob",
@@ -132,8 +138,7 @@ RESOURCES = Table(
     },
     calls="""
         ImportVm AdoptVm AdoptDisk DiscardForeignDomain AddToTrash RestoreFromTrash PurgeTrash
-        AdoptUnusedData DeleteUnusedData
-        AcceptEmptyPool
+        AdoptUnusedData DeleteUnusedData AcceptEmptyPool
         DeleteVmImage DeletePool DeleteNetwork DeleteSecurityGroup DeleteDeviceClass
         VerifyVmBackups DrillVmBackup DeleteVmBackups InitVmBackupStore SetBackupSchedule
         PruneBackupSchedule DeleteBackupSchedule CreateToken RevokeToken CreateEnrolment
