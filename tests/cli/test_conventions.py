@@ -194,11 +194,13 @@ def test_dangerous_flags_state_their_consequence() -> None:
         "--alone": "split brain",
         "--data-lost": "delete their records|are lost",
         "--replace": "disks are deleted",
+        "cluster token create --replace": "split brain",  # A replacement deletes no disk.
         "--force": "is lost|powered off|Overwrite|disconnected|short of memory|violates",
     }
     for path, command in COMMANDS.items():
         for flag, parameter in flags(command).items():
-            assert re.search(consequences.get(flag, ""), parameter.help or ""), f"{path} {flag}"
+            consequence = consequences.get(f"{path} {flag}", consequences.get(flag, ""))
+            assert re.search(consequence, parameter.help or ""), f"{path} {flag}"
 
 
 @pytest.mark.parametrize(
