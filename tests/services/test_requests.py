@@ -495,7 +495,7 @@ async def prepare_live_copy(node: InProcessNode) -> None:
 async def prepare_orphan(node: InProcessNode) -> None:
     """Create, once, the shared pool `strays` with an orphaned volume."""
     if "strays" not in node.state.pools:
-        (path := node.root / "strays").mkdir()
+        (path := node.root / "strays").mkdir(exist_ok=True)
         spec = PoolSpec(
             name="strays", path=str(path), shared=True, plain_directory=True, nodes=("n1",)
         )
