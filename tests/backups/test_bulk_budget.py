@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from blixard.hypervisor.bulk.budget import JobKind, current_job
 from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import Code
 from blixard.reconcile.live_copy import session
+from blixard.reconcile.pools.paths import DiskPaths
+from blixard.reconcile.pools.reserve import reserve_bytes
 from blixard.services.backup import restore_files
 from blixard.services.backup.restore_files import RestoreWriter
 from tests.backups.test_live_restore import copy_error, paths
@@ -30,9 +35,9 @@ def copied_bytes(node: InProcessNode, kind: str) -> float:
     return registry.get_sample_value("blixard_bulk_bytes_total", {"kind": kind}) or 0
 
 
-def set_space(monkeypatch: pytest.MonkeyPatch, free_bytes: int, reserve_bytes: int) -> None:
+def set_space(monkeypatch: pytest.MonkeyPatch, free_bytes: int, reserve: int) -> None:
     monkeypatch.setattr(restore_files, "free_bytes", lambda path: free_bytes)
-    monkeypatch.setattr(restore_files, "reserve_bytes", lambda *_: reserve_bytes)
+    monkeypatch.setattr(restore_files, "reserve_bytes", AsyncMock(return_value=reserve))
 
 
 async def test_backups_and_restores_count_against_the_rate(node: InProcessNode) -> None:
@@ -75,6 +80,17 @@ async def test_restore_leaves_the_reserve_free(
     await back_up(node)
     set_space(monkeypatch, 2 * DATA_BYTES, DATA_BYTES + 1)
     assert "--free-disk" in (await expect_error(restore(node, new_name="back"))).message
+
+
+async def test_reserve_is_a_share_of_the_mount_that_has_the_vm_directories(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await node.until(lambda: node.state.rooms)
+    statvfs, paths = os.statvfs, DiskPaths(node.state, *node.state.rooms, Layout(node.root))
+    one_gib = os.statvfs_result((1 << 20, 1 << 20, *[1024] * 8))
+    vms = paths.layout("").vms
+    monkeypatch.setattr(os, "statvfs", lambda path: one_gib if path == vms else statvfs(path))
+    assert await reserve_bytes(paths, "") == 51 << 20
 
 
 async def test_live_copy_waits_for_space_and_rate_while_the_guest_reads(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -132,7 +133,7 @@ async def test_kept_files_do_not_block_a_restore_that_needs_their_space(
         content.write(disk(node), BLOCK, seeded_bytes("newer"))
         backup = await back_up(node)
     monkeypatch.setattr(restore_files, "free_bytes", lambda path: BLOCK)
-    monkeypatch.setattr(restore_files, "reserve_bytes", lambda *_: 0)
+    monkeypatch.setattr(restore_files, "reserve_bytes", AsyncMock(return_value=0))
     await restore(node, new_name="back", backup=backup.id, dry_run=True)
     assert has_staged_files(node)
     await restore(node, new_name="back", backup=backup.id)

@@ -76,7 +76,9 @@ async def clone_disks(
         require_firmware(source, [part for part in missing if part != FirmwarePart.TPM], "cloned")
     await relocate_snapshots(ports, source)
     clone_source = (
-        None if cloning is UNSET else _clone_source(ports, source, cloning, record.location.pool)
+        None
+        if cloning is UNSET
+        else await _clone_source(ports, source, cloning, record.location.pool)
     )
     await admit_overwrite(ports, record)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
@@ -108,7 +110,7 @@ async def _wait_for_changes(ports: ReconcilePorts, source_uuid: str) -> None:
     await ports.pending_changes.wait(source)
 
 
-def _clone_source(
+async def _clone_source(
     ports: ReconcilePorts, source: VmRecord, cloning: Cloning, pool: str
 ) -> CloneSource:
     state = ports.state()
@@ -120,7 +122,7 @@ def _clone_source(
         uuid=source.uuid,
         snapshot=cloning.snapshot,
         volumes={volume_path(old): volume_path(new) for new, old in cloning.volumes.items()},
-        spare_bytes=reserve_bytes(state, ports.node, pool),
+        spare_bytes=await reserve_bytes(ports.pools.paths, pool),
     )
 
 

@@ -157,7 +157,7 @@ class RestoreWriter:
             free = await run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
         else:
             free = state.pools[pool].reports[node].free_mib * MIB
-        return max(free - reserve_bytes(state, node, pool), 0)
+        return max(free - await reserve_bytes(self._paths, pool), 0)
 
     def _has_files(self, pool: str) -> bool:
         record = self._paths.state.pools.get(pool)
@@ -181,7 +181,7 @@ class RestoreWriter:
         # Refuse a restore that does not fit, because a full disk would pause the guests that run on
         # this node.
         if needed_bytes + claimed > free:
-            reserve = reserve_bytes(self._paths.state, self._node_ctx.node, pool)
+            reserve = await reserve_bytes(self._paths, pool)
             remedy = "choose another node or pool"
             if claimed:
                 remedy += f", or wait for the running jobs, which need {format_bytes(claimed)} more"
