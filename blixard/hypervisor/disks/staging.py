@@ -231,3 +231,15 @@ def find_staged_in_pool(pool: Layout, unchanged_since: float) -> dict[str, Path]
             if UUID.fullmatch(key) and changed_at < unchanged_since:
                 found[key] = path
     return found
+
+
+def find_unmarked_in_pool(pool: Layout, data: Layout, unchanged_since: float) -> dict[str, Path]:
+    """Like `find_staged_in_pool`, for a local pool: what no marker in the data directory leads to.
+
+    A restore writes its markers first and removes them last, so a directory needs no minimum age.
+    """
+    found = find_staged_in_pool(pool, unchanged_since)
+    found |= {path.name.removeprefix(_PREFIX): path for path in pool.vms.glob(f"{_PREFIX}*")}
+    marked = {path.name.removeprefix(_PREFIX) for path in data.vms.glob(f"{_PREFIX}*")}
+    marked |= {path.stem.removeprefix(_VOLUME) for path in data.vms.glob(f"{_PREFIX}*/{_VOLUME}*")}
+    return {key: path for key, path in found.items() if key not in marked and path.exists()}

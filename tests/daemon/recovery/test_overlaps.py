@@ -155,6 +155,24 @@ async def test_an_old_restore_of_another_node_goes_to_the_trash(
     assert len(await cluster.client.trash(node="node1")) == 2
 
 
+async def test_staged_files_in_a_local_pool_go_to_the_trash_if_their_markers_are_lost(
+    cluster: OperatedCluster,
+) -> None:
+    (cluster.root / "fast").mkdir()
+    await cluster.run(f"pool create fast --path {cluster.root}/fast --plain-directory")
+    await cluster.run("vm create web --image tiny --disk 2MiB --pool fast")
+    node_ctx = cluster["node1"].context
+    pool = node_ctx.disk_paths.layout("fast")
+    marked, unmarked = (f"restoring-{uuid4()}-replaced" for _ in range(2))
+    for name in (marked, unmarked):
+        pool.vm(name).directory.mkdir()
+        pool.vm(name).disk.write_bytes(b"data")
+    node_ctx.files.vm(marked).directory.mkdir()
+    await trash_abandoned_restores(node_ctx)
+    assert [path.name for path in pool.vms.glob("restoring-*")] == [marked]
+    assert len(await cluster.client.trash(node="node1")) == 1
+
+
 async def test_a_vm_does_not_migrate_without_a_volume_whose_attach_has_failed(
     cluster: OperatedCluster,
 ) -> None:
