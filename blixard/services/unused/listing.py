@@ -27,6 +27,7 @@ from blixard.state.pools.disks import StoredDisk
 from blixard.state.pools.orphans import recorded_disks
 from blixard.state.recovery.volume_records import substitute_name
 from blixard.state.replication.last_copies import is_needed
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 
 _SUBJECTS = {DataKind.VM: "root disk", DataKind.VOLUME: "volume", DataKind.REPLICA: "replica"}
 _Described = tuple[UnrecordedData, Description | None]
@@ -93,6 +94,9 @@ def _old_disks(paths: DiskPaths) -> Iterator[UnusedData]:
             delete, note = "", "is being deleted" if disk.deleting else "is not set aside yet"
         elif (vm := state.vms.get(disk.vm)) is None or vm.owner != disk.owner:
             note = "its VM was deleted or transferred, so the files can only be copied"
+        elif ROOT not in disk_pools(state, disk):
+            note = "has no complete root disk, so the files can only be copied"
+            delete = "" if is_needed(state, disk) else delete
         else:
             restore = f"blixard vm recover {vm.name} --old-disk {disk.id}"
             note = "a return replaces the VM's current disks, which become an old disk"

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.replication.failover import plan_failover
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.views import records as views
@@ -29,7 +30,7 @@ async def recreate_vm_disk(
     def decide(state: ClusterState) -> Decision:
         decision = replacement(state)
         if decision.body is not None:
-            _require_reachable_replica(state, node_ctx.vm(request.name))
+            _require_possible_failover(state, node_ctx.vm(request.name))
         return decision
 
     def replacement(state: ClusterState) -> Decision:
@@ -56,13 +57,25 @@ async def recreate_vm_disk(
     )
 
 
-def _require_reachable_replica(state: ClusterState, vm: VmRecord) -> None:
+def _require_possible_failover(state: ClusterState, vm: VmRecord) -> None:
     """Refuse ahead of the rule, whose refusal advises a failover that would not work yet."""
-    replicas = newest_replicas(state, vm)
-    if replicas and unreachable_reason(state, replicas[0].node):
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"the blank replacement would overwrite the replica of VM {vm.name} on node "
-            f"{replicas[0].node}, which is unreachable: run 'blixard vm recover {vm.name}', once "
-            "that node is back, or discard the replica with --copies 0 --data-lost",
-        )
+    if not (replicas := newest_replicas(state, vm)):
+        return
+    node, command = replicas[0].node, f"blixard vm recover {vm.name}"
+    if unreachable_reason(state, node):
+        advice = f", which is unreachable: run '{command}', once that node is back, or discard"
+    else:
+        try:
+            plan_failover(state, vm, node="", host_is_off=False, force=False)
+        except BlixardError as error:
+            if error.reason == Reason.FORCE_REQUIRED:
+                advice = f": run '{command} --force' ({error.message}), or discard"
+            else:
+                advice = f". A failover is not possible now ({error.message}): wait, or discard"
+        else:
+            return
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"the blank replacement would overwrite the replica of VM {vm.name} on node {node}"
+        f"{advice} the replica with --copies 0 --data-lost",
+    )

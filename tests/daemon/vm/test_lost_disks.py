@@ -84,6 +84,14 @@ async def test_refusal_names_the_unreachable_node_of_the_replica(
     assert "on node node2, which is unreachable" in await pair.run("vm recreate-disk db --yes", 1)
 
 
+async def test_refusal_advises_force_if_the_node_of_the_replica_is_cordoned(pair: Pair) -> None:
+    await pair.vm("db", "node1", protect=REPLICATED)
+    await lose(pair, "")
+    await pair.run("node cordon node2")
+    assert "'blixard vm recover db --force'" in await pair.run("vm recreate-disk db --yes", 1)
+    await pair.run("vm recover db --force")
+
+
 async def test_modules_replace_a_lost_disk_once(pair: Pair) -> None:
     await pair.vm("db", "node2", disks=(DiskSpec("data", 4),))
     await pair.run("vm backup create db")
