@@ -184,7 +184,7 @@ class _Attempt:
         The guest then overwrites blocks that the job has yet to read.
         """
         with filled(self._source.path(SCRATCH), but_mib=32 if self._backup is None else 0):
-            self._vm.overwrite(BURST_MIB)
+            self._vm.overwrite(BURST_MIB, self._source)
             assert self._source.run("virsh", "domstate", self._vm.uuid).strip() == "running"
             self._wait_for_export_end()
             self._held.close()

@@ -129,9 +129,9 @@ class VmUnderTest:
 
         wait_until(check, what, SECONDS)
 
-    def write(self, mib: int) -> None:
+    def write(self, mib: int, host: Host | None = None) -> None:
         """Write random data to the volume through QEMU, because the BIOS does not see it."""
-        host, noise = self.host, "/var/tmp/noise"
+        host, noise = host or self.host, "/var/tmp/noise"
         host.path(noise).write_bytes(random.randbytes(mib << 20))
         host.path(noise).chmod(0o644)
         device = f"/machine/peripheral/ua-volume-{self.name}/virtio-backend"
@@ -139,10 +139,10 @@ class VmUnderTest:
         host.run("virsh", "qemu-monitor-command", "--hmp", self.uuid, line)
         self._written_mib += mib
 
-    def overwrite(self, mib: int) -> None:
-        """Write new random data over the end of the earlier writes."""
+    def overwrite(self, mib: int, host: Host) -> None:
+        """Write over the end of the earlier writes. Calls no daemon, which may be suspended."""
         self._written_mib -= mib
-        self.write(mib)
+        self.write(mib, host)
 
     def has_export(self, host: Host) -> bool:
         """Return whether an export of the running guest is open or being opened."""
