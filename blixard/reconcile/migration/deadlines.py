@@ -31,6 +31,12 @@ PROGRESS_SECONDS: Mapping[OperationState, float] = {
     _S.COMPLETING: 60.0,
 }
 """How long a migration may stay in each state without progress."""
+START_SECONDS = 180.0
+"""The extra time before a live transfer's first byte.
+
+The target starts its QEMU process first. On a slow host, compiling the guest's AppArmor profile
+alone can take minutes.
+"""
 SCANNED_MIB_PER_SECOND = 8192
 """The assumed rate at which QEMU scans the disks, which extends a live transfer's deadline.
 
@@ -255,6 +261,7 @@ def _deadline_seconds(
     if migration.state is _S.TRANSFERRING and migration.may_have_left:
         if migration.way is MigrationWay.LIVE:
             seconds += _disks_mib(state, migration) // SCANNED_MIB_PER_SECOND
+            seconds += 0 if migration.progress.bytes_done else START_SECONDS
         else:
             is_restart = migration.way is MigrationWay.RESTART
             seconds = OFFLINE_SECONDS + (stop_timeout_seconds if is_restart else 0)

@@ -103,11 +103,21 @@ def test_a_stalled_migration_ends_or_names_the_node_it_waits_for(
     )
 
 
+@pytest.mark.parametrize(("bytes_done", "seconds"), [(0, 300), (1, 120)])
+def test_the_target_gets_time_to_start_qemu(bytes_done: int, seconds: int) -> None:
+    state = migrating("sending")
+    progress = replace(migration(state).progress, bytes_done=bytes_done)
+    sending = replace(migration(state), progress=progress)
+    state = replace(state, operations=state.operations.insert(sending.id, sending))
+    assert after_deadline_check(state, Elapsed(seconds - 1, 0)) is state
+    assert migration(after_deadline_check(state, Elapsed(seconds, 0))).overdue
+
+
 def test_qemu_gets_time_to_scan_large_disks() -> None:
     state = migrating("sending")
     state = vm_table.put(state, replace(state.vms["a"], disk_bytes=8 * 2**40))
-    assert after_deadline_check(state, Elapsed(120 + 1023, 0)) is state
-    assert migration(after_deadline_check(state, Elapsed(120 + 1024, 0))).overdue
+    assert after_deadline_check(state, Elapsed(300 + 1023, 0)) is state
+    assert migration(after_deadline_check(state, Elapsed(300 + 1024, 0))).overdue
 
 
 def test_the_source_gets_time_to_copy_the_changed_blocks() -> None:
@@ -115,8 +125,8 @@ def test_the_source_gets_time_to_copy_the_changed_blocks() -> None:
     state = vm_table.put(state, replace(state.vms["a"], disk_bytes=5000 * 2**20))
     splitting = replace(migration(state), sending=True, replica=ReplicaPlanRecord(since="c"))
     state = replace(state, operations=state.operations.insert(splitting.id, splitting))
-    assert after_deadline_check(state, Elapsed(120 + 99, 0)) is state
-    assert migration(after_deadline_check(state, Elapsed(120 + 100, 0))).overdue
+    assert after_deadline_check(state, Elapsed(300 + 99, 0)) is state
+    assert migration(after_deadline_check(state, Elapsed(300 + 100, 0))).overdue
 
 
 def test_restart_migration_gets_extra_time_for_the_shutdown() -> None:

@@ -115,6 +115,7 @@ async def test_transfer_without_progress_is_reported_and_fails(
     key = hosts.migrate("web1", "n2")
     await hosts.until(lambda: "no data was sent to n2" in hosts.state.operations[key].message)
     monkeypatch.setitem(deadlines.PROGRESS_SECONDS, S.TRANSFERRING, 0.0)
+    monkeypatch.setattr(deadlines, "START_SECONDS", 0.0)
     ended = await hosts.wait_finished(key)
     assert (ended.state, "no data was transferred from n1 to n2" in ended.message) == (
         S.FAILED,
