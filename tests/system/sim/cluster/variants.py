@@ -30,7 +30,7 @@ MIXES: dict[str, dict[str, float]] = {
         "lose_root_disk": 3,
         "lose_host_with_copies": 2,
         "roll_back_pool": 2,
-        "replace_pool_drive": 0.5,
+        "replace_pool_drive": 2,
         "replace_host": 0.5,
         "lose_raft_log": 0.3,
         "lose_system_disk": 0.3,

@@ -22,6 +22,7 @@ from tests.support.simulation import threads
 from tests.system.lab.sequences.model import LOCAL_POOL
 from tests.system.sim.cluster.actor import Actor, require, step
 from tests.system.sim.cluster.checks.waiting import eventually
+from tests.system.sim.cluster.steps.vms import REPLICATION_SECONDS, create
 
 
 @step(0.3)
@@ -69,6 +70,9 @@ def replace_pool_drive(actor: Actor) -> None:
     """Empty a node's part of the local pool. Later steps bring the VMs back."""
     world = actor.world
     _require_calm(actor)
+    if not any(disks_in(actor.state, LOCAL_POOL)):
+        create(actor, pool=LOCAL_POOL)
+        threads.sleep(REPLICATION_SECONDS)
     node = actor.pick(disk.node for disk in disks_in(actor.state, LOCAL_POOL))
     with actor.alone():
         for vm in _vms_in_pool(actor, node):

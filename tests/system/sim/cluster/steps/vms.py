@@ -19,9 +19,9 @@ def has_room(actor: Actor) -> bool:
 
 
 @step(8, "CreateVm", essential=True)
-def create(actor: Actor, *, needs_ha: bool = False) -> None:
+def create(actor: Actor, *, needs_ha: bool = False, pool: str = "") -> None:
     require(len(actor.state.vms) < VMS_MAX - 1)
-    pool = actor.random.choice(("", "", "", LOCAL_POOL, SHARED_POOL))
+    pool = pool or actor.random.choice(("", "", "", LOCAL_POOL, SHARED_POOL))
     copies = 0 if pool == SHARED_POOL else actor.random.choice((int(needs_ha), 1, 1))
     has_ha = (copies or pool == SHARED_POOL) and (needs_ha or actor.chance(0.5))
     spec = VmSpec(
