@@ -1,4 +1,4 @@
-"""The playbook recover on three hosts that the playbook bootstrap has set up."""
+"""The playbook recover on hosts that the playbook bootstrap has set up."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ import sys
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -36,13 +37,16 @@ ENVIRONMENT = {
     "ANSIBLE_SSH_ARGS": "-o ControlMaster=auto -o ControlPersist=60s -o ServerAliveInterval=15",
     "ANSIBLE_TIMEOUT": "60",
 }
+STORAGE = {
+    "blixard_pools": [{"name": "fast", "path": POOL_PATH, "plain_directory": True}],
+    "blixard_backup_stores": {"nas": "/mnt/shared/nas"},
+}
 
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
     lab = Lab("recover")
     try:
-        lab("up", "--bare", "--with-libvirt")
         yield lab
     finally:
         lab("down")
@@ -57,8 +61,9 @@ def wheel() -> str:
 
 def play(lab: Lab, playbook: str, *options: str, fails: bool = False) -> str:
     program = [ROOT / ".venv/bin/ansible-playbook", "-i", "inventories/lab"]
+    variables = json.dumps({"blixard_wheel": wheel(), **STORAGE})
     done = subprocess.run(
-        [*program, f"blixard.core.{playbook}", f"-eblixard_wheel={wheel()}", *options],
+        [*program, f"blixard.core.{playbook}", f"-e{variables}", *options],
         cwd=ROOT,
         env=os.environ | ENVIRONMENT | {"BLIXARD_LAB": lab.name},
         stdin=subprocess.DEVNULL,
@@ -84,10 +89,14 @@ def voters(lab: Lab, seen_by: str = "node1") -> dict[str, int]:
     return {member["name"]: member["id"] for member in members if member["votes"]}
 
 
+def bootstrap(lab: Lab, host_count: int) -> None:
+    lab("up", "--bare", "--with-libvirt", "--hosts", str(host_count))
+    lab.run_on("node1", f"mkdir -p {POOL_PATH}")
+    play(lab, "bootstrap")
+
+
 def create_guest(env: LabEnvironment) -> None:
     client, guest = env.client("node1"), UefiGuest(env, "node1")
-    env.lab.run_on("node1", f"mkdir -p {POOL_PATH}")
-    env.lab.run_on("node1", f"blixard pool create fast --path {POOL_PATH} --plain-directory")
     wait_until(
         lambda: not any(node.problem for node in client.pool("fast").nodes), seconds=WAIT_SECONDS
     )
@@ -105,9 +114,10 @@ def create_guest(env: LabEnvironment) -> None:
 
 
 def reinstall(lab: Lab, name: str) -> None:
+    host_count = len(lab.status())
     lab("kill", name)
     shutil.rmtree(lab.directory / "hosts" / name)
-    lab("up", "--hosts", "3")
+    lab("up", "--hosts", str(host_count))
 
 
 def lose_log(lab: Lab, name: str) -> None:
@@ -148,16 +158,77 @@ def check_lost_logs(lab: Lab) -> None:
     lab.run_on("node1", "blixard cluster recovery resume")
 
 
-def check_unreachable_host(lab: Lab) -> None:
-    lab("kill", "node3")
-    output = play(lab, "recover")
-    assert "There is nothing to recover" in output and "Node node3 and its VMs" in output
+def create_backed_up_vm(lab: Lab) -> None:
+    """Create the stopped VM db in node1's pool. Its backup has the pattern 1."""
+    lab.run_on("node1", "head -c 2M /dev/urandom >/root/image")
+    lab.run_on("node1", "blixard image import /root/image --name base --version 1")
+    lab.run_on(
+        "node1",
+        "blixard vm create db --image base --memory 64M --pool fast --no-start --node node1",
+    )
+    run_qemu_io(lab, "write -P 1")
+    lab.run_on("node1", "blixard vm backup create db")
+
+
+def show_vm(lab: Lab, name: str, host: str = "node1") -> dict[str, Any]:
+    return json.loads(lab.run_on(host, f"blixard vm show {name} -o json"))
+
+
+def run_qemu_io(lab: Lab, command: str, host: str = "node1") -> None:
+    """Run a command on the only root disk in a host's pool. A read of another pattern fails."""
+    lab.run_on(host, "blixard vm wait db --for stopped")
+    lab.run_on(host, f"qemu-io -c '{command} 1M 4k' {POOL_PATH}/*/vms/*-*/root.qcow2")
 
 
 def test_a_reinstalled_host_gets_its_guest_back(lab: Lab, tmp_path: Path) -> None:
-    play(lab, "bootstrap")
+    bootstrap(lab, 3)
     with LabEnvironment(lab, tmp_path) as env:
         create_guest(env)
         check_reinstallation(env)
     check_lost_logs(lab)
-    check_unreachable_host(lab)
+
+
+def test_an_unreachable_host_counts_as_lost_only_when_it_is_named(lab: Lab) -> None:
+    bootstrap(lab, 3)
+    create_backed_up_vm(lab)
+    lab("kill", "node1")
+    wait_until(
+        lambda: "node1 (unreachable)" in lab.run_on("node2", "blixard status || true"),
+        seconds=WAIT_SECONDS,
+    )
+    output = play(lab, "recover")
+    assert "There is nothing to recover" in output and "Node node1 and its VMs" in output
+    assert "Bring the VMs of node1 back" in recover(lab, "-eblixard_recover_lost_nodes=node1")
+    node = show_vm(lab, "db", "node2")["node"]
+    run_qemu_io(lab, "read -P 1", node)
+
+
+def test_a_single_host_loses_its_drive_its_log_and_its_system_disk(
+    lab: Lab, tmp_path: Path
+) -> None:
+    bootstrap(lab, 1)
+    create_backed_up_vm(lab)
+    uuid = show_vm(lab, "db")["uuid"]
+
+    lab.run_on("node1", f"rm -r {POOL_PATH}/*")
+    assert "Accept the empty storage" in recover(
+        lab, "-eblixard_recover_replaced_drives=node1:fast"
+    )
+    run_qemu_io(lab, "read -P 1")
+
+    lab.run_on("node1", "blixard cluster backup /mnt/shared/cluster.state")
+    state_file = f"-eblixard_recover_state_file={lab.directory}/shared/cluster.state"
+    shutil.copytree(lab.disk("node1") / "var/lib/blixard/pki", tmp_path / "pki")
+    run_qemu_io(lab, "write -P 2")
+    lose_log(lab, "node1")
+    assert "Restore the state backup on node1" in recover(lab, state_file)
+    run_qemu_io(lab, "read -P 2")
+
+    reinstall(lab, "node1")
+    assert "join the hosts" in recover(lab, state_file, f"-eblixard_recover_keys={tmp_path}/pki")
+    run_qemu_io(lab, "read -P 2")
+
+    reinstall(lab, "node1")
+    assert "import the VMs of the pools fast" in recover(lab)
+    run_qemu_io(lab, "read -P 2")
+    assert show_vm(lab, "db")["uuid"] == uuid
