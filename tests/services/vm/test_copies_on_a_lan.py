@@ -108,4 +108,4 @@ async def test_guests_with_the_same_first_address_are_a_problem(
         vm = replace(template, name=name, uuid=name, spec=spec, report=report)
         state = vm_table.put(state, vm)
     problems = list(shared_addresses(Facts(state=state, node="n1", now_ms=0)))
-    assert [found.subject for found in problems] == (["vm/a", "vm/b"] if is_problem else [])
+    assert sorted(found.subject for found in problems) == (["vm/a", "vm/b"] if is_problem else [])
