@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -9,7 +11,9 @@ import pytest
 from blixard.hypervisor.disks import socket_work
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.vm import DiskSpec, VmSpec
-from blixard.model.volume import VolumeState
+from blixard.model.volume import VolumeRecord, VolumeState
+from blixard.reconcile.volume_files import VolumeFiles
+from blixard.state.vm import volume_moves
 from tests.support.clusters.operated import OperatedCluster
 
 SMALL = "--image tiny --disk 2MiB --memory 64MiB"
@@ -117,3 +121,61 @@ async def test_emptied_node_can_be_removed(cluster: OperatedCluster) -> None:
     await cluster.run("cluster remove node2")
     await cluster.run("vm update web --volume old-data")
     assert cluster.read("web")[1] == data
+
+
+async def test_new_volume_keeps_the_data_of_its_first_vm(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.run("volume create data --size 1MiB")
+    await cluster.run(f"vm create old --node node2 {SMALL} --volume data")
+    _, data = cluster.write("old", "first")
+    await cluster.run("vm update old --no-volumes")
+    await cluster.until(lambda: not cluster.state.vm_by_volume("data"))
+    await cluster.run(f"vm create web --node node1 {SMALL} --volume data")
+    assert cluster.read("web")[1] == data
+
+
+async def test_attached_volume_cannot_move(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_vm("web")
+    volume = cluster.state.volumes["web-data"]
+    assert "attached to VM web" in volume_moves.move_blocker(cluster.state, volume, "node2")
+
+
+async def test_source_keeps_its_copy_until_the_target_has_confirmed_the_file(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await detached_volume(cluster)
+    install = VolumeFiles.install
+
+    async def install_and_lose(
+        files: VolumeFiles, volume: VolumeRecord, received: Path, check: Callable[[], object]
+    ) -> None:
+        await install(files, volume, received, check)
+        files.path(volume).unlink()
+
+    monkeypatch.setattr(VolumeFiles, "install", install_and_lose)
+    await cluster.client.apply_volume("old-data", node="node1")
+    await cluster.until(lambda: cluster.state.volumes["old-data"].state is VolumeState.FAILED)
+    await asyncio.sleep(0.3)  # long enough for a cleanup
+    assert list(copies(cluster, "old-data")) == ["node2"]
+
+
+async def test_copy_of_a_cancelled_move_is_not_installed(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await detached_volume(cluster)
+    install, is_installed = VolumeFiles.install, []
+
+    async def cancel_and_install(
+        files: VolumeFiles, volume: VolumeRecord, received: Path, check: Callable[[], object]
+    ) -> None:
+        await cluster.client.apply_volume("old-data", node="node2")
+        try:
+            await install(files, volume, received, check)
+        finally:
+            is_installed.append(files.path(volume).exists())
+
+    monkeypatch.setattr(VolumeFiles, "install", cancel_and_install)
+    await cluster.client.apply_volume("old-data", node="node1")
+    await cluster.until(lambda: is_installed)
+    assert is_installed == [False]

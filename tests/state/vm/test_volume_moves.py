@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord
 from blixard.model.vm_recovery import OldDiskRecord
@@ -52,3 +53,25 @@ def test_move_does_not_overwrite_a_future_old_disk() -> None:
     state = replace(state, old_disks=state.old_disks.insert("o", old))
     with pytest.raises(Refused):
         volume_moves.with_move(state, VOLUME, "n2")
+
+
+def test_move_does_not_overwrite_the_files_of_a_migration() -> None:
+    kind, way = OperationKind.MIGRATE_VM, MigrationWay.LIVE
+    migration = OperationRecord("o", kind, "vm", "web", "n2", "n1", way)
+    migration = replace(migration, volumes=("u",), left_on=("n2",))
+    state = state_with(VOLUME)
+    state = replace(state, operations=state.operations.insert("o", migration))
+    assert "cleaned up after a migration" in volume_moves.move_blocker(state, VOLUME, "n2")
+
+
+def test_failed_volume_does_not_move() -> None:
+    failed = replace(VOLUME, report=VolumeReport(VolumeState.FAILED, 1, message="damaged"))
+    assert volume_moves.move_blocker(state_with(failed), failed, "n2") == "damaged"
+
+
+def test_moving_volume_does_not_change_its_pool() -> None:
+    moving = volume_moves.with_move(state_with(VOLUME), VOLUME, "n2")
+    change = c.ChangeVolume("data", moving.revision, 1, pool="fast")
+    with pytest.raises(Refused) as caught:
+        volumes.change(state_with(moving), command(change), change)
+    assert "is moving to another node" in caught.value.outcome.message
