@@ -103,6 +103,13 @@ def test_quorum_of_older_daemons_is_checked_without_a_lock(api: ApiServer) -> No
     assert "bring back node3" in result_of("maintenance_lock", fails=True, **task)["msg"]
 
 
+def test_kept_nodes_count_for_the_quorum_of_older_daemons(api: ApiServer) -> None:
+    SmallCluster(api, *NAMES)
+    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node2"]}
+    refused = result_of("maintenance_lock", keep_nodes=["node3"], fails=True, **task)
+    assert "node2, node3" in refused["msg"]
+
+
 def test_older_daemons_without_a_quorum_can_be_repaired(
     api: ApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -296,6 +303,18 @@ async def test_kept_nodes_count_for_the_quorum(cluster: Cluster) -> None:
     assert both["lock"]["nodes"] == ["node2", "node3"]
     unchanged = await lock_task(cluster, "bob", state="released")
     assert unchanged["msg"].startswith("nothing was released, because alice holds")
+
+
+def test_command_of_recorded_tasks_is_found_until_it_ends(tmp_path: Path) -> None:
+    role = ROOT / "ansible_collections/blixard/core/roles/rolling_migration"
+    record, tasks = tmp_path / "record", f"blixard_drained_tasks {tmp_path}"
+    record.write_text(tasks)
+    search = ["sh", str(role / "files/unfinished_tasks.sh"), str(record), "0"]
+    environment = os.environ | {"BLIXARD_TASKS": tasks}
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, env=environment) as command:
+        found = subprocess.check_output(search, text=True)
+    assert found == f"blixard_drained_tasks: cat ({command.pid})\n"
+    assert subprocess.check_output(search, text=True) == ""
 
 
 def test_ad_hoc_command_needs_an_owner(short_dir: Path) -> None:

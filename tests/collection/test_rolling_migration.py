@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer
-from tests.collection.conftest import Begin
+from tests.collection.conftest import Begin, Play
 from tests.collection.fake_cluster import SmallCluster
 from tests.collection.hosts import Hosts
 from tests.support.programs.stand_in_guest import stand_in_guest
@@ -247,3 +247,16 @@ def test_a_reason_that_outlasts_the_reboot_stops_the_run(hosts: Hosts) -> None:
         blixard_accept="reboot-reason",
     )
     assert code == 0, done
+
+
+def test_an_old_kernel_after_the_reboot_fails_unless_it_is_accepted(play: Play) -> None:
+    role = {"name": "blixard.core.rolling_migration", "tasks_from": "why_again.yml"}
+    # An extra variable takes precedence over the result of the detection on this machine.
+    variables = {
+        "blixard_reasons": {"stdout_lines": ["kernel 6.2 is installed, but 6.1 is running"]},
+        "blixard_accept": "{{ 'kernel/6.2' if inventory_hostname == 'node2' else [] }}",
+    }
+    arguments = ("-i", "node1,node2", "-c", "local", "-e", json.dumps(variables))
+    output = play([{"ansible.builtin.import_role": role}], *arguments).stdout
+    assert "-e blixard_accept=kernel/6.2" in output, output
+    assert re.search(r"node1 .*failed=1", output) and re.search(r"node2 .*failed=0", output), output

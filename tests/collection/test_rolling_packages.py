@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import platform
 import re
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.collection.conftest import ROOT
+from tests.collection.conftest import ROOT, Play
 from tests.support.programs.debian_package import build_package, index_entry
 
 SCRIPT = ROOT / "ansible_collections/blixard/core/roles/rolling_migration/files/packages.sh"
@@ -144,3 +145,28 @@ def test_the_kernel_that_will_boot_needs_a_readable_initramfs(host: Host) -> Non
     assert host.obstacles("bootable") == ["boot/initramfs"]
     (boot / "initrd.img-99.1").write_bytes(whole)
     assert not host.obstacles("bootable")
+
+
+def test_a_full_boot_directory_forbids_reboots(host: Host) -> None:
+    (host.root / "stat").write_text("#!/bin/sh\necho '100 * 1024'\n")  # free blocks * block size
+    (host.root / "stat").chmod(0o755)
+    assert host.obstacles("bootable") == ["boot/space"]
+
+
+def test_the_plan_of_the_role_has_new_and_unfinished_packages(host: Host, play: Play) -> None:
+    driver = build_package(host.root, "driver", 1, "true")
+    host.run("dpkg", "--log=/dev/null", "--unpack", driver).check_returncode()
+    host.publish(2)
+    role = {"name": "blixard.core.rolling_migration", "tasks_from": "packages.yml"}
+    tasks: list[dict[str, object]] = [
+        {"ansible.builtin.import_role": role},
+        {"ansible.builtin.debug": {"msg": "due: {{ blixard_due | sort | join(' ') }}"}},
+    ]
+    variables = {
+        "ansible_python_interpreter": "{{ ansible_playbook_python }}",
+        "blixard_boot_directory": str(host.root / "boot"),
+    }
+    arguments = ("--check", "-i", "node1,", "-c", "local", "-e", json.dumps(variables))
+    database = {name: host._environment[name] for name in ("APT_CONFIG", "DPKG_ADMINDIR")}
+    done = play(tasks, *arguments, **database)
+    assert f"due: driver {KERNEL}" in done.stdout, done.stdout + done.stderr

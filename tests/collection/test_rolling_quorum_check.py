@@ -1,7 +1,8 @@
 """The rolling role checks the quorum immediately before it drains or reboots a host.
 
-Another host can fail during any longer task, which outdates an earlier check. The test follows the
-role's includes, and recognizes tasks by their modules and arguments.
+Another host can fail during any longer task, which outdates an earlier check. The role also
+checks the earlier hosts, and whether the host can boot. The tests follow the role's includes, and
+recognize tasks by their modules and arguments.
 """
 
 from __future__ import annotations
@@ -78,3 +79,41 @@ def test_no_long_task_follows_the_last_quorum_check(disrupts: Callable[[Task], b
             current_checks.append(task)
         elif task.module not in INSTANT_MODULES:
             current_checks.clear()
+
+
+def checks_boot(task: Task) -> bool:
+    return task.module == "command" and "'bootable'" in str(task.arguments)
+
+
+def compares_earlier_hosts(task: Task) -> bool:
+    return task.module == "blixard_node_health_info" and "hostvars" in task.arguments["name"]
+
+
+@pytest.mark.parametrize(
+    ("disrupts", "checks", "condition"),
+    [
+        (reboots, checks_boot, "blixard_check_host | bool"),
+        (reboots, compares_earlier_hosts, "blixard_passed_hosts | length > 0"),
+        (drains, compares_earlier_hosts, "blixard_passed_hosts | length > 0"),
+    ],
+)
+def test_hosts_are_checked_after_the_last_change_before_a_disruption(
+    disrupts: Callable[[Task], bool], checks: Callable[[Task], bool], condition: str
+) -> None:
+    current_checks: list[Task] = []
+    for task in flatten(load("main.yml"), frozenset()):
+        if disrupts(task):
+            allowed = task.conditions | {condition}
+            is_checked = any(check.conditions <= allowed for check in current_checks)
+            assert is_checked, f"no current check precedes '{task.name}'"
+        elif checks(task):
+            current_checks.append(task)
+        elif "blixard_tracked_file" in str(task.arguments):  # an upgrade, or custom tasks
+            current_checks.clear()
+
+
+def test_the_reason_for_a_reboot_is_checked_again_afterwards() -> None:
+    tasks = list(flatten(load("main.yml"), frozenset()))
+    reboot = next(index for index, task in enumerate(tasks) if task.module == "reboot")
+    (check,) = (task for task in tasks[reboot:] if "the reason remains" in str(task.arguments))
+    assert "blixard_rebooted is defined and blixard_detects_reasons" in check.conditions

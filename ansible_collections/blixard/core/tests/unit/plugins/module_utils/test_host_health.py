@@ -56,6 +56,7 @@ def compare(tmp_path, monkeypatch):
         ({"class/net/eth1": {"bonding_slave/ad_aggregator_id": "2"}}, "link/bond0", "1 instead of 2"),
         ({"class/net/eth1": {"speed": "1000"}}, "speed/bond0", "1000 Mbit/s instead of 10000"),
         ({"class/net/br0": {"mtu": "1500"}}, "mtu/br0", "the MTU of br0 is 1500 instead of 9000"),
+        ({"class/net/eth1": {"mtu": "1400"}}, "mtu/bond0", "the MTU of bond0 is 1400 instead of 9000"),
         ({"class/net/bond0": {"brport/state": "0"}}, "link/br0", "0 instead of 1"),
         ({"class/net/eth2": None}, "link/eth2", "0 instead of 1"),
         ({"block/md0": {"md/degraded": "1"}}, "raid/3f2a9c1e", "disks of md0 is 1 instead of 2"),
