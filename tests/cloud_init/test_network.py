@@ -99,6 +99,15 @@ def test_every_interface_uses_dhcp_and_the_first_has_the_default_route() -> None
     assert metrics == [100, 200, 300]
 
 
+def test_second_ip_version_of_an_interface_has_no_metric() -> None:
+    """Such a metric crashes cloud-init's renderer for NetworkManager."""
+    addresses, gateways = ("2001:db8::21/64", "192.0.2.21/24"), ("192.0.2.1", "fe80::1")
+    nic = NicSpec("lan", "52:54:00:00:00:01", static_addresses=addresses, gateways=gateways)
+    (interface,) = yaml.safe_load(generate_config([nic]))["ethernets"].values()
+    assert interface["addresses"] == ["192.0.2.21/24", "2001:db8::21/64"]
+    assert [route["via"] for route in interface["routes"] if "metric" not in route] == ["fe80::1"]
+
+
 @given(st.text(alphabet=st.characters(exclude_categories=("Cs",)), max_size=200))
 def test_no_text_crashes_the_check(text: str) -> None:
     problems(text)

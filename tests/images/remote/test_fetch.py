@@ -109,6 +109,17 @@ async def test_mirror_without_the_file_is_replaced(store: ImageStore) -> None:
     assert "mirror without the file" in error.message
 
 
+async def test_credentials_reach_no_mirror(store: ImageStore) -> None:
+    missing = raw_response(head("404 Not Found", "Content-Length: 0"))
+    async with (
+        web_server(missing, file(CONTENT)) as mirror,
+        web_server(redirect(mirror.url("/a"))) as vendor,
+    ):
+        await downloader(store).read(vendor.url("/a"), {"Authorization": "a"}, max_bytes=2**20)
+    assert ["authorization" in request.headers for request in vendor.requests] == [True, True]
+    assert ["authorization" in request.headers for request in mirror.requests] == [False, False]
+
+
 async def test_https_certificate_is_verified(store: ImageStore) -> None:
     trusted = certificates()
     async with web_server(file(CONTENT), tls=trusted.server_context()) as server:
