@@ -6,6 +6,7 @@ import asyncio
 import shutil
 from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -17,6 +18,7 @@ from blixard.state.liveness import unreachable_since
 from blixard.state.vm.lost_disks import lost_disks
 from tests.collection.modules.conftest import result_of
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
+from tests.support.simulation.cluster import SimulatedCluster
 from tests.support.waiting import is_unavailable, until
 
 pytestmark = pytest.mark.slow
@@ -180,6 +182,34 @@ async def test_member_that_answers_is_not_replaced(trio: OperatedCluster) -> Non
     line = f"cluster join {seed_address(trio)} --token-file {token_file}"
     assert "node3 still answers" in await trio.run(line, node="twin", code=1)
     assert trio.state.members["node3"].id == member.id
+
+
+@pytest.mark.virtual_time
+async def test_member_that_only_another_voter_reaches_is_not_replaced(
+    trio: SimulatedCluster,
+) -> None:
+    trio.network.cut("node1", "node3")
+    assert "node3 still answers" in await trio.run("cluster token create --replace node3", code=1)
+
+
+async def test_member_that_answers_only_raft_is_not_replaced(
+    trio: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for probe in ("is_reachable", "_is_reached_by"):  # A starting daemon answers no call.
+        failing = AsyncMock(return_value=False)
+        monkeypatch.setattr(f"blixard.services.cluster.replacement.{probe}", failing)
+    assert "node3 still answers" in await trio.run("cluster token create --replace node3", code=1)
+
+
+async def test_one_of_two_voters_is_not_replaced(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await cluster.add_hosts("node2", role=MemberRole.VOTER)
+    # The leader can commit the token only if node2 returns just after the probes.
+    is_silent = AsyncMock(return_value=False)
+    monkeypatch.setattr("blixard.services.cluster.replacement._answers", is_silent)
+    refusal = await cluster.run("cluster token create --replace node2", code=1)
+    assert "no quorum without node2" in refusal
 
 
 @pytest.mark.parametrize("forgets_old_disk", [False, True])
