@@ -138,3 +138,16 @@ async def test_backup_that_followed_a_migration_is_not_resumed(
     await restore.restore()
     assert not is_resumed.is_set()
     await cluster.until(lambda: all(run.ended for run in cluster.state.backup_operations.values()))
+
+
+async def test_disks_that_the_catch_up_will_record_are_not_unused(
+    cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await (restore := RaftRestore(cluster)).save()
+    await cluster.add_vm("db")
+    await cluster["node1"].stop()
+    delay_scans(monkeypatch)
+    restore._replace_logs()
+    await cluster["node1"].start()
+    reply = await cluster.client.unused_data()
+    assert not reply.entries and "comparing its data" in reply.warnings[0]

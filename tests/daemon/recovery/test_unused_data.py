@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 import shutil
+from functools import partial
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
+from uuid import uuid4
 
 import pytest
 
+from blixard.hypervisor.host import locks
+from blixard.model.data_version import UNVERSIONED
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.catch_up import CatchUpRecord, UndecidedData
+from blixard.model.replicated.descriptions import DataKind, DataRef, SharedRecords
 from blixard.model.unused_data import UnusedData
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.unused.finder import Finder
+from blixard.services.unused import listing, selection
+from tests.support.clusters import records
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
 from tests.support.storage.local_pool import (
     add_pooled_vm,
@@ -230,3 +240,103 @@ async def test_replicas_and_migrating_disks_are_in_use(cluster: OperatedCluster)
             found += (await cluster.client.unused_data(node=node)).entries
     assert cluster.vm("db").node == "node2" and not found
     assert await cluster.run("unused list --quiet") == ""
+
+
+def test_old_disk_without_a_root_disk_is_not_offered_back() -> None:
+    def entry_for(path: str) -> UnusedData:
+        state = records.state_with(records.vm(), records.old_disk(paths=(path,)))
+        (entry,) = listing._old_disks(Mock(state=state, node="n2"))
+        return entry
+
+    assert "--old-disk old" in entry_for("/data/vms/old-old/root.qcow2").restore_command
+    entry = entry_for("/data/volumes/old-old/data.qcow2")
+    assert not entry.restore_command and "no complete root disk" in entry.note
+    assert entry.delete_command == "blixard vm old-disk delete old"
+
+
+async def add_orphaned_volume(cluster: OperatedCluster) -> Path:
+    """Create the VM db, and return a copy of its volume that has no record."""
+    await cluster.add_vm("db")
+    volume = cluster.files("db")[1]
+    return Path(shutil.copy(volume, volume.with_stem(str(uuid4()))))
+
+
+async def assert_is_refused(cluster: OperatedCluster, file: Path, reason: str) -> None:
+    for action in ("adopt", "delete"):
+        assert reason in await cluster.run(f"unused {action} {file.stem} --node node1", code=1)
+    assert file.exists()
+
+
+async def test_volume_that_a_program_has_open_is_refused(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = await add_orphaned_volume(cluster)
+    monkeypatch.setattr(locks, "is_locked_locally", lambda path, offset: path == file)
+    await assert_is_refused(cluster, file, "shut that guest down")
+
+
+async def test_data_that_waits_for_a_decision_is_refused(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = await add_orphaned_volume(cluster)
+    ref, reason = DataRef(DataKind.VM, "unknown"), "VM web needs pool lost"
+    undecided = UndecidedData("node1", ref, UNVERSIONED, reason, volumes=(file.stem,))
+    state = records.state_with(catch_up=CatchUpRecord(SharedRecords(), undecided=(undecided,)))
+    find_reason = partial(selection.undecided_reason, state)
+    monkeypatch.setattr(selection, "undecided_reason", lambda _, *rest: find_reason(*rest))
+    (entry,) = (await listed(cluster)).values()
+    assert (entry.restore_command, entry.delete_command, entry.note) == ("", "", reason)
+    await assert_is_refused(cluster, file, reason)
+
+
+async def test_data_that_gets_a_record_after_the_listing_is_refused(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, context = await add_orphaned_volume(cluster), cluster["node1"].context
+    outdated = await Finder(context.gate, context.guest_ports().strays.find_orphans).find()
+    await cluster.run(f"unused adopt {file.stem} --node node1")
+    monkeypatch.setattr(Finder, "find", AsyncMock(return_value=outdated))
+    await assert_is_refused(cluster, file, "a record has just claimed")
+
+
+async def test_uuid_of_several_entries_is_refused(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    file, volumes = await add_orphaned_volume(cluster), pool_layout(cluster).volumes
+    volumes.mkdir(exist_ok=True)
+    shutil.copy(file, volumes)
+    await assert_is_refused(cluster, file, "several entries")
+
+
+async def test_volumes_that_a_restore_may_need_are_not_listed(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file = await add_orphaned_volume(cluster)
+    with monkeypatch.context() as patch:
+        patch.setattr("blixard.reconcile.unused.finder.is_restoring", lambda state: True)
+        await assert_is_refused(cluster, file, "omitted while a restore")
+    assert await listed(cluster)
+    (staging := cluster["node1"].context.files.vms / "staging").mkdir()
+    (staging / file.name).touch()
+    assert not await listed(cluster)
+
+
+async def test_import_refuses_a_snapshot_name_that_is_a_path(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    await add_pooled_vm(cluster, "db")
+    file = pool_layout(cluster).description(DataRef(DataKind.VM, cluster.vm("db").uuid).name)
+    await new_cluster(cluster)
+    file.write_bytes(file.read_bytes().replace(b'"before"', b'"../before"'))
+    output = await cluster.run("pool import fast --old-cluster-is-off", code=None)
+    assert "'../before' must be" in output and not cluster.state.vms
+
+
+async def test_import_does_not_use_the_group_of_another_tenant(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    await cluster.run("network create back --subnet 10.20.0.0/24")
+    await cluster.run("security-group create web")
+    await add_pooled_vm(cluster, "db", "--nic network=back --security-group web")
+    await new_cluster(cluster)
+    await cluster.run("network create back --subnet 10.20.0.0/24")
+    await cluster.run("security-group create web --tenant red")
+    output = await cluster.run("pool import fast --old-cluster-is-off", code=1)
+    assert "security group web does not exist: create it first" in output

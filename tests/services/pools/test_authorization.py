@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.policies import SetPolicyRequest
+from blixard.services.unused.selection import finder_for
 from tests.services.pools.test_pools import put, quick_pools
 from tests.support.clusters.in_process_node import InProcessNode
 
@@ -53,3 +56,10 @@ async def test_unused_data_needs_an_administrator_for_all_tenants(node: InProces
             with pytest.raises(BlixardError) as caught:
                 await node.call(f"UnusedDataService/{verb}UnusedData", request, **caller)
             assert caught.value.code is Code.PERMISSION_DENIED
+
+
+def test_unused_data_handlers_refuse_a_tenant_whatever_the_authorizer_decides() -> None:
+    ctx = Mock()
+    ctx.call.principal.tenants = ("acme",)
+    with pytest.raises(BlixardError, match="use a token for all tenants"):
+        finder_for(ctx, "")
