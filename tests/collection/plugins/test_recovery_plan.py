@@ -102,6 +102,7 @@ def test_no_cluster_is_formed_without_an_unreachable_host(
         ([*QUORUM, unreachable("n3")], ["n33"], "not a node"),
         ([*QUORUM, reinstalled("n3") | {"can_install": False}], [], "blixard_deb"),
         ([*QUORUM, stopped("n3") | {"error": "permission denied"}], [], "cannot be examined"),
+        ([*QUORUM, stopped("n2") | {"host": "twin"}], [], "Several hosts have the node name n2"),
         ([*QUORUM, running("n3", "n1", incarnation=7)], [], "runs twice"),
         ([running(name) for name in IDS], [], "Repair the network"),
         ([unreachable(name) for name in IDS], [], "No host is reachable"),
@@ -116,6 +117,20 @@ def test_a_host_of_another_cluster_is_never_joined() -> None:
     foreign = stopped("n3")
     foreign["report"]["data"]["cluster_id"] = "theirs"
     assert "different clusters" in plan_recovery([*QUORUM, foreign])["obstacles"][0]
+
+
+def test_a_log_without_its_keys_is_not_taken_for_a_new_host() -> None:
+    host = stopped("n3")
+    del host["report"]["data"]
+    plan = plan_recovery([*QUORUM, host])
+    assert not plan["joins"] and "no directory pki" in plan["obstacles"][0]
+
+
+def test_a_paused_cluster_does_not_restore_the_vms_of_an_unreachable_host() -> None:
+    leader = running("n1", "n2", problems=({"kind": "restore_pause"},))
+    hosts = [leader, running("n2", "n1"), unreachable("n3")]
+    assert not plan_recovery(hosts)["restores_all_vms"]
+    assert plan_recovery(hosts, ["n3"])["restores_all_vms"]
 
 
 def test_stopped_daemons_with_a_majority_are_only_started() -> None:
