@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from blixard.backups.manifest import LIST_SPAN_BYTES, StoredContent
+from blixard.backups import catalog
+from blixard.backups.manifest import LIST_SPAN_BYTES, BackupLabel, StoredContent
+from blixard.backups.store_handle import OpenStore
 from blixard.cli.vm.live_copy import cancel_copy
 from blixard.client.aio import AsyncClient
 from blixard.hypervisor.disks.staging import find_stale
@@ -185,6 +188,33 @@ async def test_no_cluster_deletes_the_backup(node: InProcessNode, other: InProce
     assert error.reason == Reason.LIVE_COPY
     await finish(other)
     assert (await delete(node, backup)).deleted == (backup.id,)
+
+
+async def test_deletion_respects_a_pin_that_follows_its_first_check(
+    node: InProcessNode, other: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backup = await back_up(node)
+    await begin(other, without_user_data=True)
+    unpinned = AsyncMock(return_value=set())
+    monkeypatch.setattr("blixard.services.backup.service.pinned_backups", unpinned)
+    assert (await expect_error(delete(node, backup))).reason == Reason.LIVE_COPY
+    await finish(other)
+
+
+async def test_restore_does_not_begin_after_a_deletion_has_read_the_pins(
+    node: InProcessNode, other: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backup, loop = await back_up(node), asyncio.get_running_loop()
+    delete_manifests, errors = catalog._delete_manifests, []
+
+    def restore_then_delete(store: OpenStore, labels: list[BackupLabel]) -> int:
+        attempt = begin(other, without_user_data=True)
+        errors.append(asyncio.run_coroutine_threadsafe(attempt, loop).exception(60))
+        return delete_manifests(store, labels)
+
+    monkeypatch.setattr(catalog, "_delete_manifests", restore_then_delete)
+    await delete(node, backup)
+    assert "is being deleted" in str(errors[0]) and not other.state.vms
 
 
 async def test_other_work_waits_or_is_refused(node: InProcessNode) -> None:

@@ -21,8 +21,9 @@ from blixard.backups.claims import Claim, claim_store
 from blixard.backups.keys import create_key
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
+from blixard.backups.offsite.pruning import _replacements
 from blixard.backups.packs import CorruptDataError
-from blixard.backups.pruning import PruneResult
+from blixard.backups.pruning import Pruner, PruneResult
 from blixard.backups.store_handle import OpenStore
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.server import serve
@@ -160,6 +161,35 @@ def test_pack_in_use_by_a_writer_is_kept(shared: SharedStore) -> None:
     assert shared.prune().waiting_bytes == 0, "a later writer does not delay the prune"
     later()
     assert (shared.chunk_count(), shared.problems()) == (7, [])
+
+
+def test_backup_that_ends_during_a_prune_keeps_its_reused_chunks(
+    shared: SharedStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = shared.begin(range(20))()
+    writers, retire = [shared.begin(range(5), 1)], Pruner._retire
+
+    def end_backup_then_retire(pruner: Pruner, pack_names: list[str]) -> None:
+        while writers:
+            writers.pop()()
+        retire(pruner, pack_names)
+
+    monkeypatch.setattr(Pruner, "_retire", end_backup_then_retire)
+    shared.prune(old)
+    assert (shared.chunk_count(), shared.problems()) == (5, [])
+
+
+def test_retired_pack_of_a_bucket_is_kept_for_a_chunk_without_another_copy(
+    shared: SharedStore,
+) -> None:
+    shared.begin(range(5))()
+    chunks = shared.open_store().chunks
+    pack = min(chunks.pack_sizes)
+    chunks.intact_packs.remove(pack)
+    assert _replacements(chunks, pack) == set()
+    with chunks.index.marking_needed() as mark:
+        mark(chunks.directory.read_pack_table(pack)[0].digest)
+    assert _replacements(chunks, pack) is None
 
 
 def test_writer_with_an_expired_lease_publishes_nothing(shared: SharedStore) -> None:
