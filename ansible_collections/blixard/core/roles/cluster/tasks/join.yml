@@ -9,6 +9,7 @@
   changed_when: false
   failed_when: false
   ignore_unreachable: true
+  ignore_errors: true # With run_once, an unreachable host would otherwise still end the play.
   check_mode: false
 
 # Choose the largest cluster, or the first host's cluster in a tie. This is stored as a fact because

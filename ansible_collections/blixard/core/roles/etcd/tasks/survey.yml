@@ -26,6 +26,7 @@
   register: blixard_etcd_others
   changed_when: false
   ignore_unreachable: true
+  ignore_errors: true # With run_once, an unreachable host would otherwise still end the play.
   check_mode: false
 
 - name: Record the status of the hosts

@@ -4,6 +4,7 @@
     gather_subset: [min]
   register: blixard_recovery_reached
   ignore_unreachable: true
+  any_errors_fatal: false # Otherwise an unreachable host ends the play, even if it is ignored.
 
 - name: Read the data directory, and ask the daemon
   when: blixard_recovery_reached is reachable
