@@ -9,7 +9,7 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.vm import WaitCondition
-from tests.support.programs.daemon import ROOT
+from tests.support.programs.daemon import ROOT, scratch_directory
 from tests.system.e2e.test_cloud_guest import SECONDS, USER_DATA, User
 from tests.system.e2e.test_nat import namespaced_daemon
 
@@ -36,7 +36,12 @@ def user() -> Iterator[User]:
     """A user who has created and backed up m1, which has its address from the LAN's dnsmasq."""
     image = ROOT / ".cache" / "guest" / "cloud-debian.qcow2"
     subprocess.run([ROOT / "scripts" / "cloud-image", image], check=True, stdin=subprocess.DEVNULL)
-    with namespaced_daemon() as node, Client(endpoint=node.endpoint) as client:
+    with (
+        scratch_directory() as store,
+        namespaced_daemon({"backup.stores": f"nas={store}/nas"}) as node,
+        Client(endpoint=node.endpoint) as client,
+    ):
+        client.init_vm_backup_store()
         inside, home = node.host.inside, node.root
         # The inherited /sys lists the interfaces of the host's network namespace.
         inside("mount", "--mkdir", "-t", "sysfs", "sysfs", "/run/sys")
@@ -58,7 +63,6 @@ def user() -> Iterator[User]:
             *("--nic", "network=lan", "--user-data", home / "own.yaml"),
         )
         wait_for_boot(user, "m1")
-        client.init_vm_backup_store()
         client.backup_vm("m1")
         yield user
 
