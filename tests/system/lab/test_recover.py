@@ -177,7 +177,7 @@ def show_vm(lab: Lab, name: str, host: str = "node1") -> dict[str, Any]:
 def run_qemu_io(lab: Lab, command: str, host: str = "node1") -> None:
     """Run a command on the only root disk in a host's pool. A read of another pattern fails."""
     lab.run_on(host, "blixard vm wait db --for stopped")
-    lab.run_on(host, f"qemu-io -c '{command} 1M 4k' {POOL_PATH}/*/vms/*-*/root.qcow2")
+    lab.run_on(host, f"qemu-io -c '{command} 1M 4k' {POOL_PATH}/*-{host}/vms/*-*/root.qcow2")
 
 
 def test_a_reinstalled_host_gets_its_guest_back(lab: Lab, tmp_path: Path) -> None:
