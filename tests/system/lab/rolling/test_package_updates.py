@@ -75,6 +75,7 @@ def test_a_failing_postinst_stops_every_run(
     for _ in range(2):
         message = fails_on_first_host(lab, updates, tmp_path, reboots=False)
         assert "No space left on device" in message and f"package {NAME}" in message
+        assert states(lab.env)[FIRST] is NodeState.CORDONED
     lab.check_pings()
 
 

@@ -146,4 +146,6 @@ def _new_problems(before, after, scope):
                 yield kind, "{0} such problems instead of {1}: see 'blixard status'".format(count(after, kind), count(before, kind))
         elif (kind, problem["subject"]) not in known:
             parts = (problem["summary"], problem["detail"], problem["remedy"])
-            yield "{kind}/{subject}".format(**problem), ": ".join(filter(None, parts))
+            # An intended change of the MTU gives this problem another subject after each host.
+            key = kind if kind == "link_drops_large_packets" else "{kind}/{subject}".format(**problem)
+            yield key, ": ".join(filter(None, parts))

@@ -103,7 +103,7 @@ upgrade() {
     # The first error is the cause, and the package's own message precedes it.
     grep -m 1 -B 12 -A 1 '^dpkg: error' "$work/log" >&2 || tail -n 12 "$work/log" >&2
     unfinished=$(unfinished_packages | xargs)
-    fail "${unfinished:+These packages are not fully installed: $unfinished. }See /var/log/apt/term.log"
+    fail "${unfinished:+These packages are not fully installed: $unfinished. If the update is bad, withdraw it (docs/guides/rolling-upgrades.md). }See /var/log/apt/term.log"
 }
 
 check_initramfs() {

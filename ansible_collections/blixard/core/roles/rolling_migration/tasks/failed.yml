@@ -9,9 +9,11 @@
       {{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default(''),
           ansible_failed_result.stdout | default('') | regex_search('(?m)^(.*\n){0,12}dpkg: error.*\n?.*')] }}
 
-- name: Cordon a host that has failed its checks without having been drained
+- name: Cordon a host that has failed its checks or its upgrade without having been drained
   ansible.builtin.include_tasks: cordon.yml
-  when: blixard_unproven | default(false) and blixard_has_guests and not (blixard_serviced or blixard_is_out)
+  when:
+    - blixard_unproven | default(false) or 'not fully installed' in blixard_upgraded.stderr | default('')
+    - blixard_has_guests and not (blixard_serviced or blixard_is_out)
 
 - name: Activate the node again, because its maintenance has not started
   blixard.core.blixard_node:

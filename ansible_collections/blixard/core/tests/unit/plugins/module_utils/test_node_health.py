@@ -60,6 +60,7 @@ def ids(before, after, scope="host", accepted=()):
         ("doctor", {"qemu": None}),
         ("clock_skew/node/n1", {"problems": problems("clock_skew", "node/n1")}),
         ("link_down/node/n2", {"problems": problems("link_down", "node/n2", "n2")}),
+        ("link_drops_large_packets", {"problems": problems("link_drops_large_packets", "node/n2", "n2")}),
         ("network_path_down/network/red", {"problems": problems("network_path_down", "network/red", "")}),
     ],
 )
