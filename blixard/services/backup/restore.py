@@ -58,6 +58,7 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.register import created_vm
 from blixard.services.replication.fencing import Fence, fence_for_restore
 from blixard.services.views import records as views
+from blixard.services.vm.warnings import address_conflict_warnings
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import access_blocker, disks_of
 
@@ -109,7 +110,8 @@ class RestoreService:
                 last = await self._restore(ctx, request, backup, fence, target, steps)
             except CorruptDataError as error:
                 raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error
-            run.notes = (*last.warnings, *warnings)
+            conflicts = await address_conflict_warnings(ctx.node_ctx.state, last.vm)
+            run.notes = (*last.warnings, *warnings, *conflicts)
             return replace(last, warnings=run.notes, operation=run.operation, selection=explanation)
 
         run = ctx.node_ctx.backup_ports.operations.start(call_key(ctx), restore)

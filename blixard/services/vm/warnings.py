@@ -133,6 +133,14 @@ def _subject_vm(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) 
     return SubjectVm("", "" if source is None else source.node, _shared_networks(nics), text)
 
 
+async def address_conflict_warnings(state: ClusterState, vm: Vm | None) -> tuple[str, ...]:
+    """Return the warnings about addresses in a VM's network configuration that other VMs use."""
+    if vm is None or not vm.spec.network_config:
+        return ()
+    subject = _subject_vm(state, None, vm.spec, vm)
+    return await compute(lambda: tuple(_duplicate_address_warnings(state, subject)))
+
+
 def _shared_networks(nics: tuple[NicSpec, ...]) -> frozenset[str]:
     """Return the NICs' networks that can be shared with other VMs."""
     return frozenset(nic.network for nic in nics) - {USER_NETWORK}
