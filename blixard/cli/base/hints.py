@@ -63,6 +63,9 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return "--without-nics omits the network interfaces"
     if error.reason == Reason.BEST_RECOVERY_POINT:
         return "--data-lost deletes this copy anyway" if error.field == "data_lost" else ""
+    if error.field == "data_lost" and session.member and "the volumes " in error.message:
+        # A refusal is part of the replicated state, so this case cannot get a new reason.
+        return f"blixard node drain {session.member} --all moves the volumes away; {_DATA_LOST}"
     if error.field == "data_lost":
         return _DATA_LOST
     if error.field == "node":

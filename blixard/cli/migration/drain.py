@@ -107,6 +107,8 @@ async def drain(
     await show_and_follow(session, reply, nothing, dry_run=dry_run, detach=detach)
     if all_vms and not (dry_run or detach):
         await wait_for_departures(session, name)
+        if session.is_text_output and not await session.client.volumes(node=name):
+            session.print_status(f"{name} has no volumes left")
 
 
 @command("node plan")

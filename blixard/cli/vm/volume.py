@@ -158,7 +158,7 @@ async def move(
         raise typer.BadParameter("give either --pool or --node")
     # Look the volume up first, so that an unknown name fails with NOT_FOUND. `apply_volume` would
     # try to create the volume, and fail with a misleading error about the missing size.
-    await session.client.volume(name)
+    before = await session.client.volume(name)
     reply = await session.client.apply_volume(name, pool=pool, node=node)
     if node and not reply.changed and reply.warnings:
         raise BlixardError(Code.FAILED_PRECONDITION, reply.warnings[0], field="node")
@@ -167,7 +167,9 @@ async def move(
         volume = await session.client.volume(name, wait_seconds=limit, wait_for_move=wait)
     if volume.move_error:
         raise BlixardError(Code.FAILED_PRECONDITION, volume.message, reason=Reason.CHANGE_FAILED)
-    if volume.current_pool != volume.pool or volume.target_node or (reply.changed and not wait):
+    if before.target_node and node == before.node == volume.node and not volume.target_node:
+        status = "is no longer moving, and stays on"
+    elif volume.current_pool != volume.pool or volume.target_node or (reply.changed and not wait):
         status = "is moving to"
     else:
         status = (

@@ -88,7 +88,9 @@ async def _wait(ctx: CallContext, moves: list[c.ChangeVolume], deadline: float) 
                 if move.error:
                     raise BlixardError(
                         Code.FAILED_PRECONDITION,
-                        f"{describe(volume)}; the VM was not changed",
+                        f"{describe(volume)}. The VM was not created or changed. The cluster "
+                        "retries the move: repeat this request later, or cancel the move with "
+                        f"'blixard volume move {volume.name} --node {volume.node}'",
                         field="spec.disks",
                     )
                 pending.append(describe(volume))

@@ -100,6 +100,10 @@ async def test_failed_copy_changes_nothing_and_a_second_run_succeeds(
     with monkeypatch.context() as patch:
         patch.setattr(socket_work, "send_file", fail)
         output = await cluster.run("vm update web --volume old-data", code=1)
+        cancel = "volume move old-data --node node2"
+        assert f"'blixard {cancel}'" in output
+        assert "is no longer moving, and stays on node2" in await cluster.run(cancel)
+        await cluster.run("vm update web --volume old-data", code=1)
     assert "failed to move volume old-data to node node1: the disk is full" in output
     assert not cluster.vm("web").spec.disks
     await cluster.run("vm update web --volume old-data")
@@ -116,7 +120,10 @@ async def test_volume_of_an_unreachable_node_is_refused(cluster: OperatedCluster
 async def test_emptied_node_can_be_removed(cluster: OperatedCluster) -> None:
     data = await detached_volume(cluster)
     assert "old-data moves to node node1" in await cluster.run("node drain node2 --all --dry-run")
-    await cluster.run("node drain node2 --all")
+    await cluster.run("vm delete old --yes --force")
+    refusal = await cluster.run("cluster remove node2 --yes", code=1)
+    assert "blixard node drain node2 --all moves the volumes away" in refusal
+    assert "node2 has no volumes left" in await cluster.run("node drain node2 --all")
     assert not await cluster.client.volumes(node="node2")
     await cluster.run("cluster remove node2")
     await cluster.run("vm update web --volume old-data")

@@ -532,6 +532,9 @@ def _describe_status(vm):
         seen += " on {0}".format(vm["node"])
     if status["message"]:
         seen += " ({0})".format(status["message"])
+    for change in status.get("pending_changes", ()):
+        if change.get("reason"):
+            seen += " ({0})".format(change["reason"])
     return seen
 
 
@@ -580,7 +583,8 @@ def _message(params, reply, result, check_mode, elapsed):
 
 def _summarize_actions(state, reply):
     """Summarize the daemon's actions as past participles, such as "updated and started"."""
-    words = [re.split(r"\W", action, maxsplit=1)[0].lower() for action in reply["actions"]]
+    actions = [action for action in reply["actions"] if not action.startswith("move volume ")]
+    words = [re.split(r"\W", action, maxsplit=1)[0].lower() for action in actions]
     done = [_PAST_PARTICIPLES[word] for word in dict.fromkeys(words) if word in _PAST_PARTICIPLES]
     if "started" in done and "created" in done:
         done.remove("created")

@@ -405,6 +405,7 @@ EXAMPLES = r"""
 - name: Show how to log in
   ansible.builtin.debug:
     msg: ssh debian@{{ web1.vm.status.addresses | first }}
+  when: not ansible_check_mode
 
 - name: Create a VM with a static address on a bridge to the LAN, and with user data
   blixard.core.blixard_vm:

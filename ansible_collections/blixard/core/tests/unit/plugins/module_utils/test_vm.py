@@ -265,6 +265,20 @@ def test_new_user_data_does_not_pass_for_applied(api, client):
     assert result["warnings"] == ["line 3: a tab"]
 
 
+def test_a_wait_that_times_out_names_the_reason_of_a_pending_change(api, client):
+    change = {"state": "waiting", "fields": ["nics"], "reason": "no lease yet"}
+    api.script(APPLY, reply(applied(True, vm(), actions=["update nics"])))
+    api.script(WAIT, error("deadline_exceeded", "not reached", status=504))
+    api.script(GET, reply({"vm": vm(status={"pending_changes": [change]})}))
+    with pytest.raises(ApiError, match="no lease yet"):
+        run(client, state="started", wait_timeout=2, wait_for_console="READY")
+
+
+def test_the_move_of_a_volume_is_not_reported_as_a_move_of_the_vm(api, client):
+    api.script(APPLY, reply(applied(True, vm(), actions=["move volume data to node demo1", "update disks"])))
+    assert run(client)["msg"].startswith("web1 updated on ")
+
+
 def test_a_wait_that_times_out_says_what_was_seen_and_where_to_look(api, client):
     api.script(APPLY, reply(applied(True, vm("starting"), actions=["start"])))
     api.script(WAIT, error("deadline_exceeded", "not reached", status=504))
