@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import shlex
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
@@ -18,6 +20,7 @@ from tests.support.clusters.real_host import (
     denials,
     in_guest,
 )
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
@@ -28,6 +31,17 @@ echo '/srv/export 127.0.0.1(rw,root_squash,no_subtree_check)' >/etc/exports
 systemctl start nfs-server
 mkdir -p /mnt/nas
 mount -t nfs4 127.0.0.1:/srv/export /mnt/nas
+"""
+DROP_IN = "/run/systemd/system/blixardd.service.d/scratch.conf"
+SCRATCH_SETTINGS = f"""set -e
+mkdir -p /srv/scratch /srv/store $(dirname {DROP_IN})
+cat >{DROP_IN} <<END
+[Service]
+Environment=BLIXARD_BULK_SCRATCH_DIR=/srv/scratch BLIXARD_BULK_MAX_MIB_PER_SECOND=1
+Environment=BLIXARD_BACKUP_STORES=local=/srv/store
+END
+systemctl daemon-reload
+systemctl restart blixardd
 """
 
 
@@ -58,6 +72,38 @@ def test_a_running_vm_is_backed_up_to_nfs(host: RealHost, client: Client, vm: st
     volume = host.run("virsh domblklist restored | awk '$1 == \"vdc\" { print $2 }'")
     read = f"qemu-img dd -O raw bs=512 count=1 if={volume} of=/run/sector && head -n1 /run/sector"
     assert host.run(read) == MARKER
+    assert denials(host) == []
+
+
+def test_a_backup_uses_the_configured_scratch_space(
+    host: RealHost, client: Client, vm: str
+) -> None:
+    """The rate limit lets the guest overwrite the disk's end before the backup reads it."""
+    fill = "yes {} | dd of=/dev/vdc bs=1M seek={} count={} iflag=fullblock conv=fsync".format
+    scratch_blocks = "find /proc/[0-9]*/fd -lname '/srv/scratch/*' | xargs -r stat -L -c %b"
+    running = partial(client.operations, running=True, with_backups=True)
+
+    def overwrite() -> int:
+        assert not job.done(), job.result()
+        in_guest(client, vm, fill("new", 63, 1))
+        return max(map(int, host.run(scratch_blocks).split())) * 512
+
+    host.run(SCRATCH_SETTINGS)
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            client.init_vm_backup_store("local")
+            client.resize_volume("data", 64)
+            size = "cat /sys/block/vdc/size"
+            wait_until(lambda: in_guest(client, vm, size) == "131072", seconds=900)
+            in_guest(client, vm, fill("old", 0, 64))
+            job = thread.submit(client.backup_vm, vm)
+            # The base image is copied first, without scratch space.
+            wait_until(lambda: job.done() or host.run(scratch_blocks), seconds=900, poll_seconds=5)
+            wait_until(overwrite, holds=lambda count: count >= 1 << 20, seconds=300)
+        finally:
+            for operation in running():
+                client.cancel_operation(operation.id)
+            host.run(f"rm {DROP_IN} && systemctl daemon-reload && systemctl restart blixardd")
     assert denials(host) == []
 
 
