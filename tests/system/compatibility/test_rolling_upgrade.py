@@ -30,6 +30,17 @@ from tests.system.compatibility.work_0_13 import HA_VMS, are_protected
 pytestmark = [pytest.mark.long, pytest.mark.slow]
 
 
+def wait_for_two_renewals(client: Client, node: str) -> None:
+    """Until then, a daemon that has just started takes the node for missing since an outage."""
+    seen = set[int]()
+
+    def count() -> int:
+        seen.update(each.renewed_at_ms for each in client.ha_status().nodes if each.name == node)
+        return len(seen)
+
+    wait_until(count, "the renewals", holds=lambda found: found > 2)
+
+
 def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster, old_level: int) -> None:
     def look() -> object:
         return json.loads(run_workload_0_13(old_version, "look", cluster.endpoint("n1")))
@@ -59,6 +70,7 @@ def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster, old_l
         asyncio.run(assert_equal_states(cluster.daemons.values()))
         assert "state_diverged" not in {problem.kind for problem in client.problems().problems}
 
+        wait_for_two_renewals(client, "n2")
         cluster.daemons["n2"].kill()
         wait_until(
             lambda: client.ha_status().vms,
