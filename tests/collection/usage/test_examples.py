@@ -9,6 +9,7 @@ import asyncio
 import hashlib
 import json
 import re
+import shutil
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
@@ -32,6 +33,7 @@ from tests.support.ssh.public_keys import public_key
 
 PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
 FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
+FILES.remove(PLUGINS / "modules/blixard_offsite_copy.py")  # test_offsite_copy.py has an S3 server
 DISK = b"\1" * 2**20
 SHA256 = hashlib.sha256(DISK).hexdigest()
 IMAGES = (
@@ -44,6 +46,14 @@ IMAGES = (
     "windows-11:24h2",
 )
 MODULES_THAT_CREATE_VMS = {"blixard_vm", "blixard_vms"}
+POOLS = {
+    "blixard_orphaned_disk": "ceph",
+    "blixard_orphaned_disk_info": "ceph",
+    "blixard_pool_accept_empty": "fast",
+    "blixard_pool_import": "fast",
+}
+"""The pool that a module's examples assume. A shared directory stands in for Ceph."""
+ORPHAN_UUID = "6f1d0c1e-8a52-4c57-9d0b-3f6a1c2b7e90"
 
 
 def examples(file: Path) -> str:
@@ -118,8 +128,17 @@ def create_prerequisites(task: Task, module: str, directory: Path) -> None:
     if module == "blixard_deleted_vm":
         task("vm_retention", keep="1d")
         task("vm", name="web1", state="absent", force=True)
-    if module.startswith("blixard_backup"):
+    if module.startswith("blixard_backup") or module == "blixard_tenant_info":
         task("backup", state="initialized")
+    if module == "blixard_vm_recreate_disk":
+        task("vm", name="web1", disks=[{"volume": "cache", "size": "1MiB"}])
+    if pool := POOLS.get(module):
+        (path := directory / pool).mkdir()
+        task("pool", name=pool, path=str(path), shared=pool == "ceph", plain_directory=True)
+    if module == "blixard_orphaned_disk":
+        uuid = vm(name="lost", state="stopped", pool=pool)["vm"]["uuid"]
+        (files,) = path.glob(f"*/vms/{uuid}")
+        shutil.copytree(files, files.with_name(ORPHAN_UUID))
     task("vms", vms=[{"name": "db1", "node": "*"}])
 
 
@@ -139,7 +158,7 @@ async def test_the_examples_run(
     text = text.replace("mail.example.com", f"127.0.0.1\n    smtp_port: {vendor.split(':')[2]}")
     text = text.replace("/var/lib/blixard/import", str(tmp_path))
     text = text.replace("~/.ssh", str(tmp_path))
-    tasks = yaml.safe_load(text)
+    tasks = [each for each in yaml.safe_load(text) if "ceph_monitors" not in str(each)]  # no Ceph
     variables = dict.fromkeys(("vendor_password", "vault_smtp_password", "vault_pager_token"), "x")
     secrets = "-e" + json.dumps(variables | {"vault_bmc_password": PASSWORD})
     with emulate_bmc(tasks[0]) if file.stem == "blixard_bmc" else nullcontext():

@@ -453,7 +453,7 @@ EXAMPLES = r"""
   blixard.core.blixard_vm:
     name: desk1
     vcpus: 4
-    memory: 6GiB
+    memory: 3GiB
 
 - name: Increase the memory of web1 at its next start
   blixard.core.blixard_vm:
