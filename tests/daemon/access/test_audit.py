@@ -212,7 +212,8 @@ async def test_audit_chain_is_valid_and_complete_after_kill_9(
         before = now
     await asyncio.to_thread(daemon.kill)
     assert len(acknowledged) > KILLS
-    assert len(list(daemon.data_dir.glob("raft/states/*"))) == 2, "no snapshot was taken"
+    # The kill can fall between a new snapshot and the deletion of the oldest snapshot.
+    assert len(list(daemon.data_dir.glob("raft/states/*"))) >= 2, "no snapshot was taken"
 
 
 @pytest.mark.slow
