@@ -15,6 +15,7 @@ from tests.support.programs.daemon import DaemonProcess
 from tests.support.simulation.site import blocking
 from tests.support.vm.backups import seeded_bytes
 from tests.support.vm.installer import installer_iso
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -98,7 +99,11 @@ def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
     assert {disk: site.read(new, disk) for disk in data} == data
     with Client(new.endpoint) as client:
         vms = client.list_vms()
-        assert [volume.name for volume in client.volumes()] == ["kept", "lost"]
+        wait_until(
+            lambda: [volume.name for volume in client.volumes()],
+            "the temporary volume of the image's restore is deleted",
+            holds=lambda names: names == ["kept", "lost"],
+        )
     running = [vm.spec.name for vm in vms if vm.status.state is VmState.RUNNING]
     assert running == ["desk", "kept", "lost"]
     run_cli(new, "vm delete unsaved --force --yes")
