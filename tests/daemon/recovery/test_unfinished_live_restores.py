@@ -113,7 +113,7 @@ async def test_a_deletion_yields_to_a_restore_that_has_begun_since_its_checks(
     may_copy.set()
     await cluster.until(lambda: not cluster.vm("new").live_copy)
     assert cluster.read("new") == data
-    assert not list(cluster.root.glob("nas/work/deleting-*"))
+    assert not list((cluster.root / "nas").rglob("deleting-*"))
 
 
 async def test_a_restore_yields_to_a_deletion_that_has_read_the_pins(

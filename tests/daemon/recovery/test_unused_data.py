@@ -212,12 +212,17 @@ async def test_deleted_vms_and_old_disks_have_working_commands(cluster: Operated
     assert not await listed(cluster)
 
 
-async def test_vm_is_not_connected_without_its_network_and_group(cluster: OperatedCluster) -> None:
+async def lose_cluster_with_connected_vm(cluster: OperatedCluster) -> None:
+    """Leave the VM db in the pool of a new cluster that lacks its network and security group."""
     await create_pool(cluster)
     await cluster.run("network create back --subnet 10.20.0.0/24")
     await cluster.run("security-group create web")
     await add_pooled_vm(cluster, "db", "--nic network=back --security-group web")
     await new_cluster(cluster)
+
+
+async def test_vm_is_not_connected_without_its_network_and_group(cluster: OperatedCluster) -> None:
+    await lose_cluster_with_connected_vm(cluster)
     line = "pool import fast --old-cluster-is-off"
     assert "network back" in await cluster.run(line, code=1)
     await cluster.run("network create back --subnet 10.20.0.0/24")
@@ -331,11 +336,7 @@ async def test_import_refuses_a_snapshot_name_that_is_a_path(cluster: OperatedCl
 
 
 async def test_import_does_not_use_the_group_of_another_tenant(cluster: OperatedCluster) -> None:
-    await create_pool(cluster)
-    await cluster.run("network create back --subnet 10.20.0.0/24")
-    await cluster.run("security-group create web")
-    await add_pooled_vm(cluster, "db", "--nic network=back --security-group web")
-    await new_cluster(cluster)
+    await lose_cluster_with_connected_vm(cluster)
     await cluster.run("network create back --subnet 10.20.0.0/24")
     await cluster.run("security-group create web --tenant red")
     output = await cluster.run("pool import fast --old-cluster-is-off", code=1)
