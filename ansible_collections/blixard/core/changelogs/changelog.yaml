@@ -808,6 +808,99 @@ releases:
       name: blixard_trash_info
       namespace: ''
     release_date: '2027-01-02'
+  0.19.0:
+    changes:
+      bugfixes:
+      - All list options and list variables of roles parse a string, or refuse it.
+        Roles read such a string by character.
+      - blixard_maintenance_lock - the quorum check counts all hosts of a batch, and
+        an ad hoc command needs ``owner``.
+      - host_network - ``primary`` stands for an existing bond, and the refusal prints
+        the bond's entry.
+      - node - give each host its own UUID in libvirt. Hosts with the same firmware
+        UUID could not migrate live.
+      - rolling_migration - a command that outlives its task keeps the lock, and prevents
+        the next run's reboot.
+      - rolling_migration - ask Ceph through ``cephadm shell`` on a host with cephadm's
+        daemons.
+      - rolling_migration - check mode uses current package lists, and names the packages.
+      - rolling_migration - do not reboot a host with unfinished packages or a damaged
+        initramfs, and fail if the reason for a reboot remains.
+      minor_changes:
+      - Add the playbook ``blixard.core.recover``, which examines the hosts after
+        a failure, shows a plan, and carries it out after a confirmation.
+      - The roles that use the maintenance lock accept ``blixard_lock_owner``.
+      - blixard_cluster_info, blixard_node_info - members have ``standby_addresses``.
+      - blixard_maintenance_lock - add ``keep_nodes`` and the result ``description``.
+        ``ttl`` accepts units.
+      - blixard_member - add the option ``replace``. A removal returns ``deleted_vms``
+        and ``deleted_volumes``.
+      - blixard_network, blixard_network_info - return the nodes with a degraded bond
+        or a smaller MTU as ``degraded``.
+      - blixard_node - ``all_vms`` also moves the detached volumes.
+      - blixard_node - return the routine effects of a drain as ``notes``, and not
+        as warnings.
+      - blixard_node_health_info - add the option ``inspect_host`` and the scope ``in_service``.
+      - blixard_orphaned_disk_info - also list the orphans of a local pool.
+      - blixard_pool - warn if the path of a new pool already has the disks of another
+        pool.
+      - blixard_pool_info - return ``empty`` for each node.
+      - blixard_vm - a detached volume on another node moves to the VM that attaches
+        it.
+      - blixard_vm - an empty ``network_config`` removes the configuration of a VM
+        that gets a static address.
+      - blixard_vm - warn about new user data, keys, passwords or packages for a guest
+        that has booted.
+      - blixard_vm, blixard_vms - add ``dhcp_identifier``, which a clone gets as ``mac``.
+      - blixard_vm_info - return ``status.rolled_back``.
+      - blixard_vm_recover - add the option ``keep_disks``, which accepts disks that
+        have gone back in time.
+      - blixard_volume - add the option ``node``. A new volume follows its first VM.
+      - cluster role - add ``blixard_replace``, with which a reinstalled host takes
+        the place of its node.
+      - host_network - accept all bond modes, and take over STP timers and Wake-on-LAN.
+      - node - accept the traffic of bridged guests in nftables, ufw and iptables
+        (``blixard_accept_bridged_traffic``).
+      - node role - ``blixard_cluster_addresses`` gives a host a preferred cluster
+        address and standby addresses on further networks.
+      - node role - add ``blixard_bulk_mib_per_second`` and ``blixard_scratch_dir``.
+      - rolling_migration - compare all changed hosts before each disruptive step
+        and at the end, including their links, software RAID arrays and failed units.
+        Add ``blixard_soak_time``, ``blixard_approved_hosts`` and ``blixard_check_host``.
+      release_summary: A playbook that recovers a cluster after a failure, the replacement
+        of a member, stricter checks in rolling runs, and modules for unused data
+        and for the import of a pool.
+      security_fixes:
+      - blixard_security_group - a string such as ``protocol=tcp,address=192.0.2.0/24``
+        is one rule. It was split into two wider rules.
+    fragments:
+    - 0.19.0.yml
+    - bulk-jobs.yml
+    - cluster-addresses.yml
+    - guest-networks.yml
+    - host-faults.yml
+    - list-strings.yml
+    - maintenance-lock.yml
+    - recover.yml
+    - replace-member.yml
+    - rollbacks.yml
+    - rolling-checks.yml
+    - unused-data.yml
+    - volume-node.yml
+    modules:
+    - description: Accept a replaced, empty drive of a Blixard storage pool
+      name: blixard_pool_accept_empty
+      namespace: ''
+    - description: Import the VMs that another Blixard cluster has left in a pool
+      name: blixard_pool_import
+      namespace: ''
+    - description: Adopt or delete an orphan of a Blixard node
+      name: blixard_unused_data
+      namespace: ''
+    - description: List the data that no Blixard VM uses
+      name: blixard_unused_data_info
+      namespace: ''
+    release_date: '2027-01-04'
   0.2.0:
     changes:
       minor_changes:
