@@ -49,6 +49,7 @@ fill_kernel() {
 add_kernel_files() {
     local disk=$1
     install scripts/lib/lab/kernel_init "$disk/init"
+    if grep -qw amx_tile /proc/cpuinfo; then gcc -O2 -Wall -shared -fPIC -o "$disk/full_xstate.so" scripts/lib/lab/full_xstate.c; fi
     mkdir -p "$disk/mnt/shared"
     mke2fs -q -t ext4 -E lazy_itable_init=0 -d "$(layer kernel "$2")/var" "$disk/var.ext4" 8G
     sed -i 's,^accelerator = .*,accelerator = "tcg",' "$disk/etc/blixard/blixard.toml"
