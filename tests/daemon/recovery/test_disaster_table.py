@@ -199,7 +199,7 @@ async def rebuild_site(site: Site, options: str = "") -> None:
 
 
 SCENARIOS: dict[str, Callable[[Site, list[str]], Awaitable[None]]] = {
-    "fewer than half of the voters": lose_node,
+    "one host, or several as long as the others have a quorum": lose_node,
     "the system disk of one node": lose_system_disk,
     "the VM storage of a node that is still reachable": lose_vm_storage,
     "the Raft log of one node": lose_one_log,
