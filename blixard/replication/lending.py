@@ -46,6 +46,8 @@ async def lend(
         await replica.merge(math.inf)
     else:
         await replica.check_structure(math.inf)
+        if await _has_short_disk(replica, point):
+            await replica.merge(0)
     # Verifying all data would delay the migration as much as copying the disks locally. The data is
     # therefore verified only if the files have changed unexpectedly, or a scrub (a full
     # verification) is pending for another reason.
@@ -55,6 +57,15 @@ async def lend(
     for file in files:
         await backend.create_rollback_point(str(replica.directory / file))
     await replica.save(replace(replica.index, lent=files))
+
+
+async def _has_short_disk(replica: Replica, point: ReplicaCheckpoint) -> bool:
+    """Return whether a disk has grown without a write. Only a merge grows the replica's file."""
+    for recorded in point.disks.values():
+        async with replica.disks.backend.read_disk(str(replica.directory / recorded.file)) as disk:
+            if disk.size_bytes < recorded.size_bytes:
+                return True
+    return False
 
 
 async def take_back(replica: Replica, backend: ChangesBackend) -> None:

@@ -95,6 +95,18 @@ async def test_a_stopped_vm_migrates_onto_its_replica(guest: Guest) -> None:
     assert (guest.disks(), guest.replica.node, await guest.promoted_disks()) == (disks, "n1", disks)
 
 
+async def test_a_disk_that_has_grown_without_a_write_migrates_onto_its_replica(
+    guest: Guest,
+) -> None:
+    await guest.hosts[guest.replica.node].replicas.merge(guest.uuid)
+    guest.change(spec={"disk_mib": 128}, disk_bytes=128 * MIB)
+    await guest.hosts["n1"].backend.grow_disk(guest.uuid, 128 * MIB)
+    await guest.replicate()
+    disks, operation = guest.disks(), await migrate(guest)
+    assert (operation.state, bool(plan_of(operation).since)) == ("completed", True)
+    assert guest.disks() == disks
+
+
 async def test_other_chains_stay_incremental(guest: Guest) -> None:
     guest.change(spec={"protect": Protect(copies=2, every_seconds=3600)})
     await guest.wait_replicated(2)

@@ -33,6 +33,7 @@ from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.shared_files import link_or_copy
+from blixard.model.errors import BlixardError, Code
 
 
 class FakeChanges(FakeDomains):
@@ -120,6 +121,8 @@ def copy_changes(record: DomainRecord, target: Domain) -> DomainRecord:
     pairs += ((disk.path, volumes[disk.name]) for disk in record.domain.disks)
     for source, destination in pairs:
         disk, key = DiskContent(source), Path(source).name
+        if DiskContent(destination).size_bytes != disk.size_bytes:  # QEMU's mirror refuses this.
+            raise BlixardError(Code.INTERNAL, f"{source} and its target have different sizes")
         positions = sorted(
             (LogPosition(*by_disk[key]), name)
             for name, by_disk in record.checkpoints.items()
