@@ -70,7 +70,8 @@ def unreachable(facts: Facts) -> Iterator[Problem]:
                 Severity.WARNING if is_idle else Severity.CRITICAL,
                 summary=summary,
                 remedy=facts.privileged(
-                    f"check the power and the network of {name}, and run 'blixard doctor' there"
+                    f"check the power and the network of {name}, and run 'blixard doctor' there. "
+                    "If the host is beyond repair, see docs/operations/recovery.md"
                 ),
             )
 

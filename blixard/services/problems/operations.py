@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec import UNSET
 
-from blixard.model.operation import OperationKind, OperationState
+from blixard.model.operation import OperationKind, OperationRecord, OperationState
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.reconcile.migration.deadlines import active_migrations, awaited_node, wait_message
 from blixard.services.problems.facts import Facts
@@ -40,7 +40,8 @@ def recent_failures(facts: Facts) -> Iterator[Problem]:
     latest = {_TITLES[found.kind].format(found): found for found in facts.state.operations_sorted()}
     for title, operation in latest.items():
         is_recent = facts.now_ms - operation.since_ms < FAILURE_SHOWN_MS
-        if operation.state is OperationState.FAILED and is_recent and not operation.part_of:
+        is_failure = operation.state is OperationState.FAILED and not operation.part_of
+        if is_failure and is_recent and not _is_on_target(facts, operation):
             yield Problem(
                 kind=ProblemKind.OPERATION_FAILED,
                 subject=f"operation/{operation.id}",
@@ -51,3 +52,9 @@ def recent_failures(facts: Facts) -> Iterator[Problem]:
                 "repeat the operation",
                 tenant=operation.owner if operation.plan is UNSET else "",
             )
+
+
+def _is_on_target(facts: Facts, operation: OperationRecord) -> bool:
+    """Return whether a migration's VM has reached the target otherwise, as by a failover."""
+    vm = facts.state.vms.get(operation.vm)
+    return vm is not None and vm.node == operation.target

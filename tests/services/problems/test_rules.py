@@ -462,6 +462,11 @@ def after(*steps: Step) -> World:
     return world
 
 
+def test_failed_migration_is_no_problem_once_its_vm_is_on_the_target() -> None:
+    world = after(migration(OperationState.FAILED), vm(node="n2"))
+    assert not find(world.problems(), "operation_failed", "operation/2b")
+
+
 @pytest.mark.parametrize(("kind", "subject", "advice", "steps"), CASES)
 def test_problem_and_remedy(kind: str, subject: str, advice: str, steps: list[Step]) -> None:
     world = after(*steps)
