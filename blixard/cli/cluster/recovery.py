@@ -167,7 +167,7 @@ async def restore_vms(
         if dry_run:
             vms = await recovery.forecast()
             lines = (f"{vm.name}: {'' if vm.is_lost else _IF_LOST}{vm.loss}\n" for vm in vms)
-            session.show({"vms": vms}, lambda: "".join(lines))
+            session.show({"vms": vms}, lambda: "".join(lines) or "no VM needs a recovery\n")
             return
         running, changed = await recovery.wait_for_nodes(), False
     else:

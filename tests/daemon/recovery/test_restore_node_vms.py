@@ -17,6 +17,7 @@ async def test_a_node_counts_as_lost_only_if_it_is_named_and_unreachable(
     await cluster.run("volume move web-data --pool shared")
     await cluster.run("vm backup create web")
     assert "is reachable" in await cluster.run(f"{RESTORE_VMS} --lost-node node2", code=1)
+    assert "no VM needs" in await cluster.run(f"{RESTORE_VMS} --node node1 --dry-run")
     assert "no node node9" in await cluster.run(f"{RESTORE_VMS} --node node9", code=None)
     await cluster.lose("node2")
     assert "is unreachable" in await cluster.run(f"{RESTORE_VMS} --node node2", code=1)
