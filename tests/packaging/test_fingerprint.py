@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -57,6 +59,25 @@ def test_digest_follows_the_content_of_files_and_directories(tmp_path: Path) -> 
         (tmp_path / "file").write_text(content)
         digests |= {files_digest([str(path)]) for path in (tmp_path, tmp_path / "file")}
     assert len(digests) == 4
+
+
+def test_etcd_needs_the_setup_before_its_endpoints_are_known(tmp_path: Path) -> None:
+    conditions = ["blixard_setup_inputs | to_json | length > 0", "blixard_needs_setup | bool"]
+    play = {
+        "hosts": "localhost",
+        "gather_facts": False,
+        "vars": DEFAULTS | VARIABLES | {"role_path": str(ROLE), "blixard_deb": __file__},
+        "tasks": [{"ansible.builtin.assert": {"that": conditions}}],
+    }
+    play["vars"] |= {"blixard_consensus": "etcd", "blixard_comparison": {"differences": []}}
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+    subprocess.run(
+        [Path(sys.executable).with_name("ansible-playbook"), "-i", "localhost,", "play.yml"],
+        cwd=tmp_path,
+        env=os.environ | {"ANSIBLE_COLLECTIONS_PATH": str(ROOT)},
+        stdin=subprocess.DEVNULL,
+        check=True,
+    )
 
 
 def expanded(*names: str) -> str:

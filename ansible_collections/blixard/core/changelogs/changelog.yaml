@@ -817,6 +817,7 @@ releases:
         an ad hoc command needs ``owner``.
       - host_network - ``primary`` stands for an existing bond, and the refusal prints
         the bond's entry.
+      - node - do not fail with ``blixard_consensus=etcd``.
       - node - give each host its own UUID in libvirt. Hosts with the same firmware
         UUID could not migrate live.
       - rolling_migration - a command that outlives its task keeps the lock, and prevents

@@ -39,7 +39,7 @@
     install_recommends: false
     update_cache: true
     cache_valid_time: 3600
-  when: blixard_needs_setup | bool or blixard_consensus == 'etcd' # the role etcd needs current package lists
+  when: blixard_needs_setup | bool
 
 - name: Check the cluster addresses
   ansible.builtin.include_tasks: cluster_addresses.yml

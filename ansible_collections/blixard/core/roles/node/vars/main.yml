@@ -230,13 +230,15 @@ blixard_closed_stores: >-
 blixard_stores_unit: /etc/systemd/system/blixardd.service.d/backups.conf
 
 # The installation and configure.yml are skipped while their inputs and their results on the host are the same as at
-# the end of their last complete run.
+# the end of their last complete run. With etcd they always run, because the settings contain etcd's endpoints,
+# which are known only after the installation.
 blixard_comparison: "{{ blixard_compared.stdout | from_json }}"
-blixard_needs_setup: "{{ blixard_comparison.differences | length > 0 }}"
+blixard_needs_setup: "{{ blixard_comparison.differences | length > 0 or blixard_consensus == 'etcd' }}"
 blixard_setup_inputs:
   - "{{ [role_path, blixard_deb_path if blixard_deb else blixard_wheel_path] | blixard.core.files_digest }}"
   - >-
-    {{ [blixard_all_settings, blixard_host_packages, blixard_admins | blixard.core.as_list, blixard_guard,
+    {{ [] if blixard_consensus == 'etcd' else
+       [blixard_all_settings, blixard_host_packages, blixard_admins | blixard.core.as_list, blixard_guard,
         blixard_watchdog_module, blixard_time_sync, blixard_ntp_servers | blixard.core.as_list,
         blixard_virtual_functions] }}
 blixard_fingerprint:
