@@ -130,7 +130,7 @@ class ReleaseGate:
             fits = time.monotonic() + stage.minutes * 60 < self._deadline
             if not all(map(self._is_installed, stage.needs)):
                 _announce(f"{name} cannot run, because its installation is incomplete")
-            elif (stage.script or stage.is_ordered) and not fits:
+            elif not (fits or self._plan.is_resumable(name)):
                 _announce(f"{name} cannot be resumed, and does not fit into the remaining time")
             elif stage.script:
                 self._run_script(name, stage.script)

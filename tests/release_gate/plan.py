@@ -26,7 +26,6 @@ class Stage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     :param minutes: the planned duration. The shorter stages of a lane run first.
     :param lane: lanes run side by side. A stage without a lane runs alone, before the lanes.
     :param needs: the steps of the installation.
-    :param is_ordered: the tests build on each other, and are repeated only together.
     """
 
     minutes: int
@@ -34,7 +33,6 @@ class Stage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     script: str = ""
     lane: int = 0
     needs: tuple[str, ...] = ()
-    is_ordered: bool = False
 
     @property
     def selectors(self) -> list[str]:
@@ -47,12 +45,26 @@ class Stage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Plan(msgspec.Struct, frozen=True, dict=True, forbid_unknown_fields=True):
-    """The seed, the installation, the stages, and the reason for each test that no stage runs."""
+    """The seed, the installation and the stages.
+
+    :param by_hand: the reason for each test that no stage runs.
+    :param ordered: the files whose tests build on each other.
+    """
 
     seed: int
     install: dict[str, Step]
     stages: dict[str, Stage]
     by_hand: dict[str, str] = msgspec.field(default_factory=dict)
+    ordered: list[str] = msgspec.field(default_factory=list)
+
+    def unit_of(self, test: str) -> str:
+        """Return what must be repeated to repeat a test: the test itself, or its whole file."""
+        file = test.partition("::")[0]
+        return file if file.removeprefix("tests/") in self.ordered else test
+
+    def is_resumable(self, name: str) -> bool:
+        """Return whether an interrupted run of a stage can save work for the next run."""
+        return any(file not in self.ordered for file in self.stages[name].tests)
 
     def home_of(self, test: str, *, in_ci: bool = False) -> str | None:
         """Return the stage with the most specific selector for a test, BY_HAND, or None."""

@@ -44,8 +44,9 @@ class Recorder:
         digests = {file: support_digest(file.relative_to(Path.cwd())) for file in files}
         self._test_code |= {item.nodeid: digests[item.path] for item in items}
         due = self._without_pass(None if self._repeat == "failed" else self._revision.product)
-        if self._repeat != "all" and not (due and self._plan.stages[self._stage].is_ordered):
-            keep(config, items, lambda item: item.nodeid in due)
+        if self._repeat != "all":
+            units = set(map(self._plan.unit_of, due))
+            keep(config, items, lambda item: self._plan.unit_of(item.nodeid) in units)
 
     def _is_own(self, item: pytest.Item) -> bool:
         return self._plan.home_of(item.nodeid, in_ci=not is_beyond_ci(item)) == self._stage

@@ -75,6 +75,11 @@ def test_each_test_that_ci_omits_has_a_stage_or_a_reason() -> None:
     assert {PLAN.home_of(str(file.relative_to(ROOT))) for file in files} == {BY_HAND}
 
 
+def test_no_stage_takes_only_a_part_of_an_ordered_file() -> None:
+    assert all((ROOT / "tests" / file).is_file() for file in PLAN.ordered)
+    assert [test for test in SELECTORS if PLAN.unit_of(test) != test] == []
+
+
 def test_each_stage_is_documented() -> None:
     page = (ROOT / "docs/development/releases.md").read_text()
     table = page.partition("| stage |")[2].partition("\n\n")[0]

@@ -101,8 +101,11 @@ def test_stage_with_only_stored_passes_is_not_announced_as_failed(
 
 
 @pytest.mark.slow
-def test_ordered_stage_is_repeated_whole(checkout: Checkout) -> None:
-    checkout.add("a", REPAIRABLE, is_ordered=True)
+def test_only_an_ordered_file_is_repeated_whole(checkout: Checkout) -> None:
+    checkout.add("a", REPAIRABLE)
+    checkout.add("b", "")
+    checkout.plan.stages["a"].tests.update(checkout.plan.stages.pop("b").tests)
+    checkout.plan.ordered.append("test_a.py")
     checkout.add("omitted", "")
     checkout.run("a")
     Path("repaired").touch()
