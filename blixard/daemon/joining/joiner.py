@@ -189,10 +189,7 @@ class Joiner:
                 reply = await self._request_admission(caller, join_attempt.request_id, request)
         finally:
             await caller.close()
-        is_relayed = self._is_relay_connected and any(member.relays for member in reply.members)
-        if not is_relayed and (
-            problem := await members_reachability_error(reply.members, reply.ca_certificate)
-        ):
+        if problem := await self._members_error(reply):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the cluster admitted {join_attempt.request.name}, but this host cannot reach "
@@ -219,6 +216,18 @@ class Joiner:
     def _is_relay_connected(self) -> bool:
         return self._relays is not None and self._relays.is_reachable
 
+    async def _relay_connects(self) -> bool:
+        # A direct attempt can fail sooner than the handshake with a working relay completes.
+        return self._relays is not None and await self._relays.becomes_reachable()
+
+    async def _members_error(self, reply: JoinClusterReply) -> str:
+        """Return why this host reaches no member directly or through a relay, or ''."""
+        have_relays = any(member.relays for member in reply.members)
+        if have_relays and self._is_relay_connected:
+            return ""
+        problem = await members_reachability_error(reply.members, reply.ca_certificate)
+        return "" if problem and have_relays and await self._relay_connects() else problem
+
     async def _request_admission(
         self, caller: Caller, request_id: str, request: JoinClusterRequest
     ) -> JoinClusterReply:
@@ -231,7 +240,7 @@ class Joiner:
                 timeout_seconds=_JOIN_TIMEOUT_SECONDS,
             )
         except BlixardError as error:
-            if (retry := self._amended(request, error, relay_connected)) is not None:
+            if (retry := await self._amended(request, error, relay_connected)) is not None:
                 return await self._request_admission(caller, request_id, retry)
             if error.code not in _INCONCLUSIVE_CODES:
                 await in_thread(partial(attempt.discard, self._data_dir))
@@ -239,7 +248,7 @@ class Joiner:
         assert isinstance(reply, JoinClusterReply)
         return reply
 
-    def _amended(
+    async def _amended(
         self, request: JoinClusterRequest, error: BlixardError, relay_was_connected: bool
     ) -> JoinClusterRequest | None:
         """Return a request that may succeed after `error`, or None if there is none."""
@@ -252,12 +261,8 @@ class Joiner:
             if error.field in ("relays", "witness") and request.relays:
                 return replace(request, relays=())
             return replace(request, shows="") if error.field == "shows" and request.shows else None
-        is_connected_now = bool(request.relays) and self._is_relay_connected
-        return (
-            request
-            if error.field == "address" and is_connected_now and not relay_was_connected
-            else None
-        )
+        needs_relay = error.field == "address" and bool(request.relays) and not relay_was_connected
+        return request if needs_relay and await self._relay_connects() else None
 
     def _begin_attempt(self, presented: PresentedEnrolment, *peer_host: str) -> JoinAttempt:
         address = member_address(self._settings.cluster, *peer_host)

@@ -48,6 +48,12 @@ class JoinRelays:
         """Whether members can reach this host through one of the host's relays."""
         return self._paths.relays.is_reachable
 
+    async def becomes_reachable(self) -> bool:
+        """Return `is_reachable`, after waiting a limited time for a relay to connect."""
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._paths.relays.wait_reachable(), TIMEOUT_SECONDS)
+        return self.is_reachable
+
     @asynccontextmanager
     async def member_endpoint(self, token: str) -> AsyncIterator[Endpoint]:
         """Yield a client for the member that the enrolment token names.

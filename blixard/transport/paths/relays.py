@@ -136,6 +136,12 @@ class RelayPool:
             await self._changed.wait()
         return self.clients[url].state.relay_ip
 
+    async def wait_reachable(self) -> None:
+        """Wait until one of this node's own relays is connected."""
+        while not self.is_reachable:
+            self._changed.clear()
+            await self._changed.wait()
+
     def send(self, url: str, peer_id: str, packets: Sequence[bytes]) -> None:
         """Send packets through a relay, or drop them if that relay is not connected."""
         if url in self._connected:

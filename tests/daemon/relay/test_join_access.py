@@ -1,7 +1,8 @@
-"""What a client of the relay can do at a node without a certificate from the cluster's CA."""
+"""How a host with a relay joins, and what it can do without a certificate from the cluster's CA."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -30,8 +31,8 @@ def with_relay(root: Path, name: str, iroh: s.Iroh) -> s.Settings:
 
 
 @pytest.fixture
-async def founder() -> AsyncIterator[tuple[Path, s.Iroh, str]]:
-    """Yield the scratch directory, the relay settings and an enrolment token of a running node."""
+async def founder() -> AsyncIterator[tuple[Path, s.Iroh, str, str]]:
+    """Yield the scratch directory, and a node's relay settings, enrolment token and API address."""
     async with loopback_relay() as relay:
         with scratch_directory() as root:
             (root / "ca.pem").write_bytes(relay.ca_pem)
@@ -46,14 +47,14 @@ async def founder() -> AsyncIterator[tuple[Path, s.Iroh, str]]:
             await node.start()
             async with AsyncClient(f"unix://{root}/n1/api.sock") as client:
                 token, _ = await client.create_enrolment()
-            yield root, iroh, token
+            yield root, iroh, token, node.address()
             await node.daemon.stop()
 
 
 async def test_only_joining_with_a_valid_token_is_possible(
-    founder: tuple[Path, s.Iroh, str],
+    founder: tuple[Path, s.Iroh, str, str],
 ) -> None:
-    root, iroh, token = founder
+    root, iroh, token, _ = founder
     presented = enrolment.parse(token)
     join = method("ClusterService", "JoinCluster"), r.JoinClusterRequest()
     status = method("ClusterService", "GetClusterStatus"), r.GetClusterStatusRequest()
@@ -78,3 +79,26 @@ async def test_only_joining_with_a_valid_token_is_possible(
     async with AsyncClient(f"unix://{root}/n1/api.sock") as client:
         member = (await client.members()).members[1]
     assert (member.name, member.peer_id, member.relays) == ("n2", peer_id, iroh.relays)
+
+
+async def test_unreachable_host_joins_when_its_relay_connects_after_the_refusal(
+    founder: tuple[Path, s.Iroh, str, str],
+) -> None:
+    root, iroh, token, api_address = founder
+    probed = asyncio.Event()
+
+    def drop(_: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.transport.abort()
+        probed.set()
+
+    async with await asyncio.start_server(drop, "127.0.0.1") as nat, loopback_relay() as relay:
+        await relay.stop()
+        settings = with_relay(root, "n2", replace(iroh, home_relay=relay.url))
+        address = f"127.0.0.1:{nat.sockets[0].getsockname()[1]}"
+        settings = replace(settings, cluster=replace(settings.cluster, advertise_address=address))
+        joiner = Joiner(settings, old_cluster_id="")
+        async with asyncio.TaskGroup() as tasks:
+            joining = tasks.create_task(joiner.stage([api_address], token))
+            await probed.wait()
+            await relay.start()
+        assert joining.result().name == "n2"
