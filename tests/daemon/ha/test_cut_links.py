@@ -12,13 +12,12 @@ from tests.support.simulation.cluster import SimulatedCluster
 
 __all__ = ["lan"]
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
 
 @pytest.fixture
 def cluster(lan: OperatedCluster) -> SimulatedCluster:
-    if not isinstance(lan, SimulatedCluster):
-        pytest.skip("needs the simulated network")
+    assert isinstance(lan, SimulatedCluster)
     return lan
 
 

@@ -11,7 +11,8 @@ from tests.support.clusters.operated import OperatedCluster
 from tests.support.simulation.cluster import SimulatedCluster
 from tests.support.simulation.intervals import RAFT_TIMING
 
-pytestmark = pytest.mark.slow
+# Only simulated hosts have slow disks and a guard.
+pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
 NODES = ("node1", "node2", "node3")
 LEADER, SURVIVORS = "node3", ("node1", "node2")
@@ -22,8 +23,8 @@ async def cluster(
     new_cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> SimulatedCluster:
     """Each of three voters has an armed VM on a shared pool, and one with replicas."""
-    if not isinstance(cluster := new_cluster, SimulatedCluster):
-        pytest.skip("only simulated hosts have slow disks and a guard")
+    cluster = new_cluster
+    assert isinstance(cluster, SimulatedCluster)
     monkeypatch.setitem(RAFT_TIMING, "tick_seconds", 0.25)
     monkeypatch.setitem(RAFT_TIMING, "election_ticks", 4)
     await cluster.open()

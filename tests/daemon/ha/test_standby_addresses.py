@@ -10,13 +10,13 @@ from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.simulation.cluster import SimulatedCluster
 
-pytestmark = pytest.mark.slow
+# test_failed_switch.py covers real daemons.
+pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
 
 async def test_guests_outlast_the_failure_of_each_switch(new_cluster: OperatedCluster) -> None:
     cluster = new_cluster
-    if not isinstance(cluster, SimulatedCluster):
-        pytest.skip("test_failed_switch.py covers real daemons")
+    assert isinstance(cluster, SimulatedCluster)
     cluster.has_standby_addresses = True
     cluster.hosts["node1"].add_standby_address()
     await cluster.open()

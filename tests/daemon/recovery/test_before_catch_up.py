@@ -17,13 +17,14 @@ from tests.support.clusters.operated import OperatedCluster
 from tests.support.clusters.state_restore import RaftRestore
 from tests.support.simulation.cluster import SimulatedCluster
 
+pytestmark = pytest.mark.virtual_time  # Only simulated hosts have a guard that freezes guests.
+
 LEASE_SECONDS = 30
 
 
 @pytest.fixture
 def cluster(cluster: OperatedCluster) -> SimulatedCluster:
-    if not isinstance(cluster, SimulatedCluster):
-        pytest.skip("only simulated hosts have a guard that freezes guests")
+    assert isinstance(cluster, SimulatedCluster)
     return cluster
 
 

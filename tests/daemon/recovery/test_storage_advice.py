@@ -17,7 +17,6 @@ from blixard.model.replicated.members import MemberRole
 from blixard.state.vm.rollbacks import newest_replica_ms
 from tests.collection.modules.conftest import result_of
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
-from tests.support.simulation.cluster import SimulatedCluster
 
 pytestmark = pytest.mark.slow
 
@@ -224,9 +223,8 @@ async def test_store_reveals_a_rolled_back_single_host(cluster: OperatedCluster)
     await cluster.assert_runs_with("web", data)
 
 
+@pytest.mark.virtual_time  # A real engine would end the test's process.
 async def test_outdated_log_is_refused_under_the_next_leader(cluster: OperatedCluster) -> None:
-    if not isinstance(cluster, SimulatedCluster):
-        pytest.skip("a real engine would end the test's process")
     await cluster.add_hosts("node2", "node3", role=MemberRole.VOTER)
     host = cluster["node3"]
     await host.stop()

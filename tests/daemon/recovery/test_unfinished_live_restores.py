@@ -16,7 +16,6 @@ from blixard.services.backup import service
 from blixard.services.backup.live_source import BackupSource
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.simulation import threads
-from tests.support.simulation.cluster import SimulatedCluster
 
 
 @pytest.fixture
@@ -116,12 +115,10 @@ async def test_a_deletion_yields_to_a_restore_that_has_begun_since_its_checks(
     assert not list((cluster.root / "nas").rglob("deleting-*"))
 
 
+@pytest.mark.virtual_time  # The test blocks a simulated thread.
 async def test_a_restore_yields_to_a_deletion_that_has_read_the_pins(
     cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    if not isinstance(cluster, SimulatedCluster):
-        pytest.skip("the test blocks a simulated thread")
-
     def restore_and_delete(*arguments: Any) -> int:
         outputs.append(threads.run(cluster.run(restore, node="node2", code=None)))
         return delete(*arguments)
