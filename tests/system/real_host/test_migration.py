@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.model.operation import DataPath, DataPathChoice, OperationState, ReplicaUse
+from blixard.model.operation import DataPath, OperationState, ReplicaUse
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials, pair_of_hosts
@@ -54,14 +54,15 @@ def test_a_vm_migrates_with_native_tls_under_apparmor(
             client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=900)
         client.stop_vm(WARM_UP, force=True)
         client.wait_vm(WARM_UP, [WaitCondition.STOPPED], timeout_seconds=900)
-        vm, native = client.vm(NAME), DataPathChoice(path=DataPath.NATIVE)
+        vm = client.vm(NAME)
         wait_for_count(hosts[vm.node], vm.uuid)
         for _ in range(MIGRATIONS_MAX):
             operation = client.wait_operation(client.migrate_vm(NAME).id, timeout_seconds=900)
             assert operation.state is OperationState.COMPLETED, operation.message
-            if operation.data_path == native:
+            assert operation.data_path is not None
+            if operation.data_path.path is DataPath.NATIVE:
                 break
-    assert operation.data_path == native
+    assert operation.data_path.path is DataPath.NATIVE, operation.data_path
     target = hosts[operation.target]
     assert boots([wait_for_count(target, vm.uuid)]) == 0, "the guest has kept its memory"
     profile = target.run(f"cat /proc/$(cat /run/libvirt/qemu/{NAME}.pid)/attr/apparmor/current")
