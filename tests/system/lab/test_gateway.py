@@ -12,11 +12,12 @@ import hashlib
 import json
 import os
 import re
+import socket
 import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from http.client import HTTPSConnection
 from operator import itemgetter
@@ -46,6 +47,9 @@ pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOU
 PUBLIC, MIRROR, STORAGE = "198.51.100.1", "10.50.0.1", "172.20.0.1"
 BMC, PUBLIC_STORAGE = "10.50.0.2", "198.51.100.4"
 WEB, OTHER = "10.20.0.11", "10.21.0.11"
+PROBE_BYTES = 333
+"""The payload of a guest's pings to closed destinations. The daemons' pings have other sizes."""
+SO_RCVBUFFORCE = 33
 PACKAGE = bytes(range(256)) * 4096
 ROLE = ROOT / "ansible_collections/blixard/core/roles/node"
 # Unlike HTTPServer, TCPServer does not look up its own name.
@@ -142,29 +146,55 @@ def probes(env: LabEnvironment) -> str:
     hosts = [*(host.address for host in env.hosts.values()), "10.20.0.1", "10.21.0.1"]
     targets = " ".join((*hosts, OTHER, STORAGE, BMC, PUBLIC_STORAGE))
     return (
-        f"for to in {targets}; do (ping -c 1 -W 3 $to >/dev/null 2>&1 && echo $to) & done; "
+        f"for to in {targets}; do "
+        f"(ping -c 1 -W 3 -s {PROBE_BYTES} $to >/dev/null 2>&1 && echo $to) & done; "
         f"for to in {' '.join(hosts)}; do (sleep 3 | nc -w 3 $to 22 2>/dev/null) & done; wait"
     )
 
 
 def received_pings(env: LabEnvironment, outside: Host) -> list[int]:
-    """Count the pings that each machine has received, which also reveals a one-way leak."""
+    """Count the pings that the router and the other guest have received."""
     with outside.entered():
         tables = [Path("/proc/thread-self/net/snmp").read_text()]
-    tables += [host.run("cat", "/proc/net/snmp") for host in env.hosts.values()]
     tables.append(shell(env, "other", "cat /proc/net/snmp"))
     rows = (re.findall(r"(?m)^Icmp: (.*)", table) for table in tables)
     return [int(values.split()[names.split().index("InEchos")]) for names, values in rows]
+
+
+def count_probes(listener: socket.socket) -> int:
+    """Count the echo requests of a probe's size that a raw socket has received."""
+    count = 0
+    with suppress(BlockingIOError):
+        while message := listener.recv(2048, socket.MSG_DONTWAIT)[20:]:
+            count += (message[0], len(message)) == (8, 8 + PROBE_BYTES)
+    return count
+
+
+@contextmanager
+def expecting_one_ping_to_the_router(env: LabEnvironment, outside: Host) -> Iterator[None]:
+    """Count the pings that arrive during the block, which also reveals a one-way leak."""
+    with ExitStack() as stack:
+        listeners = {}
+        for name, host in env.hosts.items():
+            with replace(outside, namespace=f"/proc/{host.init}/ns/net").entered():
+                listener = socket.socket(type=socket.SOCK_RAW, proto=socket.IPPROTO_ICMP)
+            listeners[name] = stack.enter_context(listener)
+            listener.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 1 << 24)
+            host.run("ping", "-c", "1", "-s", str(PROBE_BYTES), "127.0.0.1")
+            assert count_probes(listener) == 1, f"a leak to {name} would go unnoticed"
+        at_router, at_guest = received_pings(env, outside)
+        yield
+        assert received_pings(env, outside) == [at_router + 1, at_guest]
+        assert [name for name, listener in listeners.items() if count_probes(listener)] == []
 
 
 def check_gateway(env: LabEnvironment, outside: Host, node: str) -> None:
     wait_until(lambda: downloads(env), f"web downloads on {node}")
     wait_until(lambda: greets(env, node), f"{node} forwards the port")
     assert not greets(env, node, f"{WEB}/80")
-    before = received_pings(env, outside)
-    assert shell(env, "web", probes(env)) == ""
-    assert pings(env, "web", MIRROR)
-    assert received_pings(env, outside) == [before[0] + 1, *before[1:]]
+    with expecting_one_ping_to_the_router(env, outside):
+        assert shell(env, "web", probes(env)) == ""
+        assert pings(env, "web", MIRROR)
     with replace(outside, namespace=f"/proc/{env.hosts[node].init}/ns/net").entered():
         assert [finding.message for finding in gateway_findings(["bxn1"])] == ["bxn1"]
 
@@ -248,7 +278,7 @@ def test_the_traffic_is_counted(env: LabEnvironment) -> None:
 
 
 def test_isolation_holds_without_nftables_and_daemon(env: LabEnvironment, outside: Host) -> None:
-    host, before = env.first, received_pings(env, outside)
+    host = env.first
     domain = env.client().vm("web").uuid
 
     def agent(command: str, arguments: dict[str, object]) -> Any:
@@ -262,18 +292,18 @@ def test_isolation_holds_without_nftables_and_daemon(env: LabEnvironment, outsid
         status = wait_until(lambda: agent("guest-exec-status", process), holds=itemgetter("exited"))
         return base64.b64decode(status.get("out-data", "")).decode()
 
-    host.run("systemctl", "stop", "blixardd", seconds=SECONDS)
-    try:
-        assert output_of("ping -c 1 -W 9 mirror.example >/dev/null && echo yes") == "yes\n"
-        host.run("nft", "flush", "ruleset")
-        assert output_of(f"{probes(env)}; echo done") == "done\n"
-        assert host.run("nft", "list", "ruleset") == ""
-    finally:
-        host.run("systemctl", "start", "blixardd", seconds=SECONDS)
-    env.make_witness_leader()
-    for name in ("web", "other"):
-        env.client().wait_vm(name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
-    assert received_pings(env, outside) == [before[0] + 1, *before[1:]]
+    with expecting_one_ping_to_the_router(env, outside):
+        host.run("systemctl", "stop", "blixardd", seconds=SECONDS)
+        try:
+            assert output_of("ping -c 1 -W 9 mirror.example >/dev/null && echo yes") == "yes\n"
+            host.run("nft", "flush", "ruleset")
+            assert output_of(f"{probes(env)}; echo done") == "done\n"
+            assert host.run("nft", "list", "ruleset") == ""
+        finally:
+            host.run("systemctl", "start", "blixardd", seconds=SECONDS)
+        env.make_witness_leader()
+        for name in ("web", "other"):
+            env.client().wait_vm(name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
     host.run("systemctl", "reload", "nftables")
     check_gateway(env, outside, "node1")
 
