@@ -19,6 +19,7 @@ from tests.support.clusters.real_host import (
     await_guest,
     denials,
     in_guest,
+    resetting_after_deadlock,
 )
 from tests.support.waiting import wait_until
 
@@ -89,7 +90,8 @@ def test_a_backup_uses_the_configured_scratch_space(
         return max(map(int, host.run(scratch_blocks).split())) * 512
 
     host.run(SCRATCH_SETTINGS)
-    with ThreadPoolExecutor(1) as thread:
+    # A deadlocked guest almost stops the host's clock, and with it the daemon's timeouts.
+    with resetting_after_deadlock(vm), ThreadPoolExecutor(1) as thread:
         try:
             client.init_vm_backup_store("local")
             client.resize_volume("data", 64)
