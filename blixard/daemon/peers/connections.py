@@ -375,8 +375,7 @@ class PeerConnections:
 
     async def _find_missed_members(self) -> None:
         def members_to_ask() -> list[str]:
-            if self._node.engine.status().leader:
-                return []  # The leader's log brings the new members.
+            # A known leader is no reason to wait: a learner remembers a former leader forever.
             members = self._node.state.members.values()
             return [member.name for member in members if member.id != self._identity.number]
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import shutil
 
+import pytest
+
 from blixard.daemon.cluster.force_new_cluster import prepare_from_backup
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.peers.missed_members import MissedMembers
@@ -14,6 +16,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import ListMembersReply
 from tests.support.clusters.operated import OperatedCluster
+from tests.support.simulation.cluster import SimulatedCluster
 
 
 async def test_a_new_node_follows_a_leader_that_joined_after_the_snapshot(
@@ -42,6 +45,20 @@ async def test_a_node_that_missed_the_leaders_join_follows_that_leader(
     await cluster["node2"].start()
     await cluster.until(lambda: "node3" in cluster["node2"].context.state.members)
     assert (await cluster.client.members()).leader == "node3"
+
+
+@pytest.mark.virtual_time  # Only simulated hosts have links that a test can cut.
+async def test_a_learner_that_remembers_the_former_leader_follows_the_new_leader(
+    cluster: SimulatedCluster,
+) -> None:
+    await cluster.add_hosts("node2")
+    cluster.network.cut("node1", "node2")
+    cluster.network.cut("node3", "node2")
+    await cluster.add_hosts("node3", role=MemberRole.VOTER)
+    await cluster.client.transfer_leadership("node3")
+    cluster.network.repair("node1", "node2")
+    cluster.network.repair("node3", "node2")
+    await cluster.until(lambda: "node3" in cluster["node2"].context.state.members)
 
 
 async def test_only_a_caller_that_a_member_lists_is_confirmed() -> None:
