@@ -31,6 +31,7 @@ def may_copy(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     return event
 
 
+@pytest.mark.virtual_time  # In real time, node2 can catch up before it resumes its copy.
 async def test_a_new_vm_is_restored_again_from_its_source_and_leaves_no_draft(
     cluster: OperatedCluster, may_copy: asyncio.Event, monkeypatch: pytest.MonkeyPatch
 ) -> None:
