@@ -58,7 +58,8 @@ def rebuild_faults(exported: Export) -> list[str]:
         f"{task} {where}: {result['msg']}"
         for where, results, allowed in runs
         for task, result in results.items()
-        if outcome(result) not in allowed and not _is_announced(exported, task, result)
+        if outcome(result) not in allowed
+        and not (_is_announced(exported, task, result) or _needs_mount(exported, result))
     ]
     if failures or "failed" in map(outcome, applied.values()):
         return failures
@@ -76,3 +77,13 @@ def _is_announced(exported: Export, task: str, result: Result) -> bool:
         task == subject or (subject.startswith("pool") and subject in result["msg"])
         for subject in subjects
     )
+
+
+def _needs_mount(exported: Export, result: Result) -> bool:
+    """Return whether a task failed because its pool requires a mount point, which no site has.
+
+    The original pool stays available after it has lost ``plain_directory``, because only a new pool
+    must be a mount point.
+    """
+    found = re.search(r"pool (\S+) is not available .*: nothing is mounted", result["msg"])
+    return found is not None and f"pool/{found[1]}:plain_directory" not in exported.snapshot
