@@ -20,11 +20,14 @@ from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ROOT, scratch_directory
 from tests.system.e2e.conftest import ansible_environment
 
+# The release gate installs the program into its own environment.
+PROGRAM = shutil.which(ROOT / ".cache/rulebook/bin/ansible-rulebook") or "ansible-rulebook"
+
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(1200),
     pytest.mark.skipif(
-        not (shutil.which("ansible-rulebook") and shutil.which("java")),
+        not (shutil.which(PROGRAM) and shutil.which("java")),
         reason="ansible-rulebook and Java are not both on PATH",
     ),
 ]
@@ -82,7 +85,7 @@ def start(log: Path, environment: dict[str, str]) -> subprocess.Popen[bytes]:
     with log.open("wb") as output:
         return subprocess.Popen(
             [
-                *("ansible-rulebook", "--rulebook", "blixard.core.drain_failed_disk"),
+                *(PROGRAM, "--rulebook", "blixard.core.drain_failed_disk"),
                 *("--inventory", str(ROOT / "inventories" / "localhost.yml")),
                 *("--env-vars", "BLIXARD_EVENTS_TOKEN,BLIXARD_INDEX_FILE"),
             ],
