@@ -24,7 +24,7 @@ BRIDGE, NAT, SUBNET = "bxe2e-br", "bxe2e-nat", "10.217.200.0/24"
 HOST, FIRST, SECOND = "10.218.77.1", "10.218.77.11", "10.218.77.12"
 SECONDS = 300.0
 
-STATIC, CHANGED = "10.217.200.77", "10.217.200.78"
+STATIC = "10.217.200.77"
 
 # The guest renews its lease when the link returns. Most DHCP clients do that, but busybox's does
 # not.
@@ -161,9 +161,11 @@ def test_guests_get_leases_communicate_on_a_bridge_and_change_networks(client: C
     assert after.status.message == ""
     assert after.status.since_ms == second.status.since_ms, "the guest must not restart"
 
+    # The DHCP server still has the lease of the removed interface.
+    (freed,) = leased(plugged)
     other = VmSpec(
-        name="e2e-net1", nics=(NicSpec(network="nat", address=CHANGED), NicSpec(network="lan"))
+        name="e2e-net1", nics=(NicSpec(network="nat", address=freed), NicSpec(network="lan"))
     )
     assert not client.update_vm(other, update_mask=("nics",)).status.reboot_required
-    wait_until(partial(client.vm, "e2e-net1"), holds=lambda vm: leased(vm) == [CHANGED])
-    check_reachable(CHANGED)
+    wait_until(partial(client.vm, "e2e-net1"), holds=lambda vm: leased(vm) == [freed])
+    check_reachable(freed)

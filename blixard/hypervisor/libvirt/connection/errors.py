@@ -84,6 +84,11 @@ def is_no_network(error: libvirt.libvirtError) -> bool:
     return error.get_error_code() in {libvirt.VIR_ERR_NO_NETWORK, libvirt.VIR_ERR_NO_SUPPORT}
 
 
+def is_no_port(error: libvirt.libvirtError) -> bool:
+    """Return whether the port of a network does not exist."""
+    return bool(error.get_error_code() == libvirt.VIR_ERR_NO_NETWORK_PORT)
+
+
 def is_no_metadata(error: libvirt.libvirtError) -> bool:
     """Return whether the domain lacks the requested metadata element."""
     return bool(error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_METADATA)

@@ -29,6 +29,7 @@ from blixard.hypervisor.host.files import file_errors, partial_path
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_domain,
     is_no_network,
+    is_no_port,
     is_wrong_state,
     suppress_errors,
 )
@@ -42,7 +43,9 @@ from blixard.hypervisor.libvirt.xml.network import (
     names_text,
     read_hosts,
     read_network,
+    read_port_mac,
     refused_domains_text,
+    with_former_holders,
 )
 from blixard.hypervisor.networks.table import ClusterNetwork, NetworkTable
 from blixard.model.syntax.subnet import is_guests
@@ -126,13 +129,26 @@ def _update_reservations(
         for mac, ip in current.items()
         if mac not in released_macs and ip not in reservations.values()
     } | reservations
-    if desired == current:
-        return
     if definition.hosts_file:
-        _write(file, hosts_text(desired))
-        _reload_dnsmasq(network.name())
-    else:
+        text = hosts_text(_take_over_leases(network, desired))
+        if text != file.read_text():
+            _write(file, text)
+            _reload_dnsmasq(network.name())
+    elif desired != current:
         _update_through_libvirt(network, current, desired)
+
+
+def _take_over_leases(network: Any, hosts: dict[str, str]) -> dict[str, str]:
+    """Return the entries of the hosts file, which end the leases of removed interfaces."""
+    leases = {lease["ipaddr"]: lease["mac"] for lease in network.DHCPLeases()}
+    if with_former_holders(hosts, leases) == hosts:
+        return hosts  # reading the ports costs a call for each guest
+    # A connected interface without a reservation still uses its address.
+    connected = set()
+    for port in network.listAllPorts():
+        with suppress_errors(is_no_port):
+            connected.add(read_port_mac(port.XMLDesc()))
+    return with_former_holders(hosts, leases, connected)
 
 
 def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
@@ -180,13 +196,8 @@ def write_cluster_network_files(network: ClusterNetwork, leases: Mapping[str, st
     :param leases: the MAC that has leased each address; None if dnsmasq is not running yet.
     """
     name = cluster_network_name(network.record.number)
-    known_macs = {reservation.mac for reservation in network.reservations}
-    hosts = {}
-    for mac, address, _ in network.reservations:
-        # The address may still be leased to a deleted VM. dnsmasq then hands the address out only
-        # if the reservation lists both the new and the old MAC.
-        holder = (leases or {}).get(address, mac)
-        hosts[mac if holder in known_macs else f"{mac},{holder}"] = address
+    reserved = {reservation.mac: reservation.address for reservation in network.reservations}
+    hosts = with_former_holders(reserved, leases or {})
     names = {reservation.address: reservation.name for reservation in network.reservations}
     texts = (hosts_text(hosts), names_text(names, cluster_dns_domain(network.record.spec.name)))
     files = (hosts_file(name), Path(f"{hosts_file(name)}-names"))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import ipaddress
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 from xml.etree.ElementTree import Element, SubElement, indent, register_namespace
 
@@ -150,6 +150,24 @@ def hosts_text(hosts: Mapping[str, str]) -> str:
     return "".join(f"{mac},{address}\n" for mac, address in sorted(hosts.items()))
 
 
+def with_former_holders(
+    hosts: Mapping[str, str], leases: Mapping[str, str], protected_macs: Collection[str] = ()
+) -> dict[str, str]:
+    """Return `hosts` with a second MAC for each address that a removed interface has leased.
+
+    A lease outlives its interface. dnsmasq hands such an address out only if the reservation lists
+    both the new and the old MAC.
+
+    :param leases: the MAC that has leased each address.
+    :param protected_macs: interfaces without a reservation that must keep their leases.
+    """
+    entries = {}
+    for mac, address in hosts.items():
+        holder = leases.get(address, mac)
+        entries[mac if holder in hosts or holder in protected_macs else f"{mac},{holder}"] = address
+    return entries
+
+
 def names_text(names: Mapping[str, str], domain: str = DNS_DOMAIN) -> str:
     """Return the content of dnsmasq's names file, in /etc/hosts format."""
     lines = (f"{address} {name}.{domain} {name}\n" for address, name in sorted(names.items()))
@@ -168,8 +186,14 @@ def refused_domains_text(networks: Iterable[str]) -> str:
 
 def read_hosts(text: str) -> dict[str, str]:
     """Parse the output of `hosts_text` into addresses by MAC."""
-    pairs = (line.partition(",") for line in text.splitlines())
-    return {mac: address for mac, _, address in pairs if address}
+    lines = (line.split(",") for line in text.splitlines())
+    return {fields[0]: fields[-1] for fields in lines if len(fields) > 1 and fields[-1]}
+
+
+def read_port_mac(xml: str) -> str:
+    """Return the MAC of the interface that a network's port connects."""
+    mac = from_xml(xml).find("mac")
+    return "" if mac is None else mac.get("address", "")
 
 
 def read_network(xml: str) -> Network:

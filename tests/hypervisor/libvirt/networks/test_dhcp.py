@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import time
+import uuid
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -23,6 +24,7 @@ from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.syntax.subnet import in_turn
 from tests.hypervisor.hosts import LIBVIRT_URI, TIMEOUT_SECONDS
 from tests.support.network.dhcp import lease, veth_pair
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.libvirt
 
@@ -124,6 +126,43 @@ def test_address_is_reserved_for_one_guest_until_it_is_released(
     hosts_file(TABLE.nat_name).unlink()
     update_reservations(connect, TABLE.nat_name, OWNER, {B: Y})
     assert reservations(connect) == {B: Y}, "no other reservation is restored"
+
+
+def wait_until_libvirt_lists_lease(connect: Any, mac: str, address: str) -> None:
+    network = connect.networkLookupByName(TABLE.nat_name)
+    wait_until(lambda: [entry["ipaddr"] for entry in network.DHCPLeases(mac)] == [address])
+
+
+def test_address_of_a_deleted_vm_is_leased_to_its_next_owner(connect: Any, interface: str) -> None:
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: X})
+    wait_for_lease(lease, interface, A, X)
+    wait_until_libvirt_lists_lease(connect, A, X)
+    update_reservations(connect, TABLE.nat_name, OWNER, {}, released_macs=(A,))
+    update_reservations(connect, TABLE.nat_name, OWNER, {B: X})
+    assert reservations(connect) == {B: X}
+    wait_for_lease(lease, interface, B, X)
+
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: Y})  # the VM is created again
+    wait_for_lease(lease, interface, A, Y)
+    assert lease(interface, B) == X
+
+
+def test_connected_guest_without_a_reservation_keeps_its_lease(
+    connect: Any, interface: str
+) -> None:
+    port = connect.networkLookupByName(TABLE.nat_name).portCreateXML(
+        f"<networkport><uuid>{uuid.uuid4()}</uuid><owner><name>guest</name>"
+        f"<uuid>{uuid.uuid4()}</uuid></owner><mac address='{C}'/></networkport>"
+    )
+    assert lease(interface, C) == FIRST
+    wait_until_libvirt_lists_lease(connect, C, FIRST)
+    update_reservations(connect, TABLE.nat_name, OWNER, {A: X, B: FIRST})
+    wait_for_lease(lease, interface, A, X)  # dnsmasq has read the file
+    assert lease(interface, B) != FIRST
+
+    port.delete()
+    update_reservations(connect, TABLE.nat_name, OWNER, {B: FIRST})  # as at the next start
+    wait_for_lease(lease, interface, B, FIRST)
 
 
 def test_invalid_addresses_and_foreign_networks_are_ignored(connect: Any, interface: str) -> None:
