@@ -14,10 +14,20 @@
     current_networks: "{{ existing.vms | map(attribute='spec.nics') | flatten | map(attribute='network') }}"
     address: "{{ lookup('blixard.core.answer', 'vm_address') | trim }}"
     gateway: "{{ lookup('blixard.core.answer', 'vm_gateway') | trim }}"
+    current_nic: >-
+      {{ existing.vms | map(attribute='spec.nics') | flatten | selectattr('network', 'eq', network) | first | default({}) }}
+    # An answer replaces only the addresses of its own IP version, and an empty gateway keeps the current gateway.
+    same_version: "{{ ':' if ':' in address else '^[0-9./]+$' }}"
+    static_addresses: "{{ current_nic.static_addresses | default([]) }}"
+    gateways: "{{ current_nic.gateways | default([]) }}"
     chosen_labels: "{{ lookup('blixard.core.answer', 'vm_labels') | trim }}"
     sets_network: "{{ network | length > 0 and (network not in current_networks or address | length > 0) }}"
     nic: >-
-      {{ {'network': network, 'static_addresses': address, 'gateways': gateway}
+      {{ {'network': network,
+          'static_addresses': (static_addresses if address in static_addresses or not address
+                               else [address] + static_addresses | reject('search', same_version) | list),
+          'gateways': (gateways if gateway in gateways or not gateway
+                       else [gateway] + gateways | reject('search', same_version) | list)}
          | dict2items | selectattr('value') | items2dict }}
   tasks:
     - name: Refuse an incomplete static address

@@ -69,7 +69,7 @@ awx_surveys:
     - variable: vm_gateway
       question_name: Gateway
       question_description: >-
-        The default gateway for the static address.
+        The default gateway for the static address. If empty, an existing VM keeps its gateway.
       type: text
       required: false
       default: ""

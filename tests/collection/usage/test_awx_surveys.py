@@ -118,6 +118,12 @@ def test_a_vm_gets_a_static_address_labels_and_a_tenant(job: Job, task: Task) ->
     assert vm["spec"]["labels"] == {"tier": "web", "os": "1.10", "backup": "daily"}
     (nic,) = vm["spec"]["nics"]
     assert (nic["static_addresses"], nic["gateways"]) == (["192.0.2.21/24"], ["192.0.2.1"])
+    ipv6 = {"vm_address": "2001:db8::21/64", "vm_gateway": "2001:db8::1"}
+    job("create_vm", **answers | ipv6)
+    job("create_vm", **answers | {"vm_address": "192.0.2.22/24"})
+    (nic,) = task("vm_info", name="web")["vms"][0]["spec"]["nics"]
+    assert nic["static_addresses"] == ["192.0.2.22/24", "2001:db8::21/64"]
+    assert set(nic["gateways"]) == {"192.0.2.1", "2001:db8::1"}
     assert "belongs to tenant default" in job(
         "create_vm", vm_name="web", vm_tenant="shop", fails=True
     )
