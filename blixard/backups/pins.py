@@ -84,6 +84,15 @@ def check_no_deletion(directory: StoreDirectory, label: BackupLabel) -> None:
         )
 
 
+def deletion_announcements(directory: StoreDirectory) -> dict[StorePath, BackupLabel]:
+    """Return the backup of each announcement, including the announcements that have expired."""
+    return {
+        directory.work / name: label
+        for name in directory.work.list_names()
+        if name.startswith(_DELETING) and (label := read_label(name.partition(".")[2]))
+    }
+
+
 def _marked_ids(directory: StoreDirectory, prefix: str, expiry_seconds: float) -> set[str]:
     marked = set()
     for name in directory.work.list_names():

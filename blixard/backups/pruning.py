@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from blixard.backups import hints, marks
+from blixard.backups import hints, marks, pins
 from blixard.backups import lease as leases
 from blixard.backups.cache import StoreCache
 from blixard.backups.chunks import ChunkStore
@@ -78,6 +78,7 @@ class Pruner:
             writers = self._lease.other_leases(LeasePurpose.WRITE)
             # A request follows its deletions, so the listing of the backups reflects them.
             requests = marks.prune_requests(self._directory)
+            announcements = pins.deletion_announcements(self._directory)
             labels = self._directory.labels()
             # Rescan the packs after listing the backups. A backup's packs are written before its
             # manifest, so the rescan finds the packs of every listed backup.
@@ -88,6 +89,10 @@ class Pruner:
                 self._remove_retired()
             for request in requests:
                 self._lease.remove(self._directory.work / request)
+            # A killed deletion leaves its announcement behind.
+            for path, label in announcements.items():
+                if label not in labels:
+                    self._lease.remove(path)
         except _UnreadableBackupError as unknown:
             blocker = (
                 f"cannot free space while backup {unknown} is unreadable, because the chunks that "
