@@ -90,10 +90,12 @@ class Jobs:
             finally:
                 run.terminate()
 
-    def run(self, name: str, *, check: bool = False, **answers: object) -> Job:
-        """Launch a job template, and wait until it succeeds."""
+    def run(
+        self, name: str, *, check: bool = False, status: str = "successful", **answers: object
+    ) -> Job:
+        """Launch a job template, and wait until the job ends with this status."""
         with self.launch(name, check=check, **answers) as job:
-            assert job.wait() == "successful", job.output[-4000:]
+            assert job.wait() == status, job.output[-4000:]
         return job
 
     def records_with(self, text: str) -> set[str]:

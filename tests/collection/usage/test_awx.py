@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -308,12 +309,11 @@ async def test_the_rolling_migration_is_planned_then_run(
     # Fake guests cannot run the commands of the canary.
     hosts.need_reboot(["node1"])
     jobs.inherited = {"awx_workflow_job_name": "Blixard: Patch the hosts"}
-    with jobs.launch("Blixard: Rolling migration", blixard_canary="no") as unplanned:
-        assert await asyncio.to_thread(unplanned.wait) == "failed"
+    fail = partial(jobs.run, "Blixard: Rolling migration", status="failed", blixard_canary="no")
+    unplanned = await asyncio.to_thread(fail)
     assert "plan has not reached this job" in unplanned.output
     jobs.inherited |= plan.stats["artifact_data"]
-    with jobs.launch("Blixard: Rolling migration", blixard_canary="no") as done:
-        assert await asyncio.to_thread(done.wait) == "failed"
+    done = await asyncio.to_thread(fail)
     assert "the approved plan omits it" in done.output
     report = done.stats["artifact_data"]["blixard_rolling"]
     assert [item["node"] for item in report if item["rebooted"]] == hosts.reboots == ["node2"]
