@@ -21,6 +21,6 @@ def install_old_version(host: Host, package: Path, version: str = "0.10.0") -> N
     metadata.write_text(re.sub(r"(?m)^Version: .*", f"Version: {version}", metadata.read_text()))
     # The old version refuses the newer sections of the settings, even if they are empty.
     settings = host.path("/etc/blixard/blixard.toml")
-    settings.write_text(re.sub(r"(?m)^\[(ha|ui|oidc)\]$", "", settings.read_text()))
+    settings.write_text(re.sub(r"(?m)^\[(bulk|ha|ui|oidc)\]$", "", settings.read_text()))
     host.run("find", "/var/lib/blixard", "-mindepth", "1", "-delete")
     host.run("systemctl", "start", "blixardd")
