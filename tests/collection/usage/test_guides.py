@@ -43,6 +43,8 @@ class GuideRunner:
             "$CHECKOUT": str(ROOT),
             # pip needs this machine's settings for its package index.
             "pip wheel": f"HOME={Path.home()} pip wheel",
+            # This playbook reinstalls hosts. tests/system/lab/test_recover.py runs it.
+            "blixard.core.recover ": "blixard.core.recover --syntax-check ",
             **{f"ssh://root@{name}": local for name, local in cluster.endpoints.items()},
         }
         shell.environment |= {k: v for k, v in os.environ.items() if k.startswith("PIP_")}
