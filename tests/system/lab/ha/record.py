@@ -38,13 +38,18 @@ class Entry(NamedTuple):
     seen_at: float
 
 
+def _in_order(entries: Iterable[Entry]) -> list[Entry]:
+    # A guest's clock can fall back by a second at a restart, so two boots can share a number.
+    return sorted(entries, key=lambda entry: (entry.second, entry.host, entry.seen_at))
+
+
 def split_brain(entries: Iterable[Entry]) -> str:
     """Describe the first evidence that two copies of one guest ran, or return ''.
 
     Apart from a number that two hosts wrote, a line that an old copy writes after a new copy has
     booted is evidence.
     """
-    for before, after in pairwise(sorted(entries)):
+    for before, after in pairwise(_in_order(entries)):
         if before.second == after.second and before.host != after.host:
             return f"{before.host} and {after.host} both wrote the number {after.second}"
         if after.uptime != 1 and not 0 < after.uptime - before.uptime <= _UPTIME_STEP_MAX:
@@ -91,7 +96,7 @@ class Record:
     def of(self, uuid: str) -> list[Entry]:
         """Return the lines of a VM, oldest first."""
         assert self._thread.is_alive(), "the consoles are no longer read"
-        return sorted(self._entries[uuid])
+        return _in_order(self._entries[uuid])
 
     def _follow(self) -> None:
         while not self._stop.wait(POLL_SECONDS):
