@@ -364,12 +364,15 @@ def _cpu_blocker(
             f"cpu: the CPU vendor is {source.cpu.vendor} on {source.name} and {target.cpu.vendor} "
             f"on {target.name}: use --offline"
         )
+    # The cores can also appear as a missing feature, but another baseline would not help.
+    if why := _cores_blocker(record, guest_qemu, target):
+        return why
     mismatch = _cpu_mismatch(running_cpu(cpu, record.report, source.cpu), target.cpu)
     return (
         f"cpu: {target.name} cannot run {record.name}, because {mismatch}: use --offline"
         f"{_baseline_advice(record, source, target, platforms)}"
         if mismatch
-        else _cores_blocker(record, guest_qemu, target)
+        else ""
     )
 
 

@@ -12,7 +12,7 @@ from rpds import HashTrieMap
 from blixard.daemon.host.node_report import record_for_level
 from blixard.model.errors import BlixardError
 from blixard.model.hardware import NicModel
-from blixard.model.host_cpu import NIC_MODELS_LEVEL, HostOffer
+from blixard.model.host_cpu import NIC_MODELS_LEVEL, HostOffer, RunningCpu
 from blixard.model.image import ImageFormat
 from blixard.model.platform import NO_BOOT_ROM, Platform, PlatformWish
 from blixard.model.replicated.commands import FEATURE_LEVEL, INTEGRITY_LEVEL, PLATFORM_LEVEL
@@ -258,6 +258,16 @@ def test_a_socket_with_cores_does_not_migrate_between_qemu_7_and_10(size: dict[s
         assert blocker(source, with_offer(source), hyperv=True, **size) == ""
         assert blocker(source, target, hyperv=True, vcpus=1) == ""
         assert blocker(source, target, **size) == ""
+
+
+def test_no_new_baseline_is_advised_for_the_features_of_a_socket_with_cores() -> None:
+    assert NEW.cpu
+    source = with_offer(NEW, cpu=replace(NEW.cpu, features=(*NEW.cpu.features, "cmp_legacy")))
+    report = replace(vm(1).report, cpu=RunningCpu(added=("cmp_legacy",)))
+    record = replace(vm(1), spec=VmSpec(name="web1", hyperv=True, vcpus=2), report=report)
+    assert platforms.live_migration_blocker(record, source, OLD, TABLE).endswith(
+        "between QEMU 7 and QEMU 10: use --offline"
+    )
 
 
 def test_plan_uses_the_qemu_of_the_guest_on_an_upgraded_host() -> None:
