@@ -16,6 +16,7 @@ from tests.system.lab.moves.host import Host
 
 POLL_SECONDS = 0.05
 _DIGITS = "ABCDEFGHIJKLMNOP"
+_FIRST_LINE = b"AAAB\n"
 SECTOR_BYTES = 512
 _SECTORS_APART = 16
 _MAX_REPEATS = 1
@@ -90,18 +91,25 @@ def written_twice(logs: Iterable[str]) -> set[int]:
 
 
 class Logs:
-    """A context manager that keeps all console logs of a VM open, so deleted logs stay readable."""
+    """A context manager that keeps all console logs of a VM open, so deleted logs stay readable.
+
+    Boots that ended before the context began are left out, because each boot repeats the numbers.
+    """
 
     def __init__(self, hosts: Iterable[Host], uuid: str) -> None:
         self._paths = [
             host.lab.disk(host.name) / f"var/lib/blixard/vms/{uuid}/console.log" for host in hosts
         ]
         self._files: dict[tuple[Path, int], int] = {}
+        self._starts: dict[int, int] = {}
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, daemon=True)
 
     def __enter__(self) -> Logs:
         self._open_new_logs()
+        for file in self._files.values():
+            log = os.pread(file, os.fstat(file).st_size, 0)
+            self._starts[file] = max(0, log.rfind(_FIRST_LINE))
         self._thread.start()
         return self
 
@@ -114,7 +122,9 @@ class Logs:
     def read(self) -> list[str]:
         """Return the content of every log."""
         return [
-            os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
+            os.pread(file, os.fstat(file).st_size, self._starts.get(file, 0)).decode(
+                errors="replace"
+            )
             for file in tuple(self._files.values())
         ]
 
