@@ -61,9 +61,10 @@ add_kernel_files() {
 shorten_boot() {
     local name
     mkdir -p "$1"/{etc/systemd/system-generators,etc/ssh/sshd_config.d,usr/bin}
+    # Keep systemd-tmpfiles-setup-dev-early: only that unit waits for the list of static nodes, such as /dev/net/tun.
     for name in systemd-networkd{.service,.socket,-wait-online.service} systemd-udevd{.service,-{control,kernel}.socket} \
         systemd-{udev-{trigger,load-credentials},logind,binfmt,sysusers,modules-load,network-generator,remount-fs}.service \
-        systemd-{random-seed,journal-catalog-update,update-done,tmpfiles-setup-dev-early}.service \
+        systemd-{random-seed,journal-catalog-update,update-done}.service \
         {modprobe@,nfs-blkmap,ldconfig}.service {getty,timers}.target proc-sys-fs-binfmt_misc.automount; do
         ln -s /dev/null "$1/etc/systemd/system/$name"
     done
