@@ -15,7 +15,8 @@
     address: "{{ lookup('blixard.core.answer', 'vm_address') | trim }}"
     gateway: "{{ lookup('blixard.core.answer', 'vm_gateway') | trim }}"
     current_nic: >-
-      {{ existing.vms | map(attribute='spec.nics') | flatten | selectattr('network', 'eq', network) | first | default({}) }}
+      {{ existing.vms | map(attribute='spec.nics') | flatten
+         | selectattr('network', 'eq', network) | first | default({}) }}
     # An answer replaces only the addresses of its own IP version, and an empty gateway keeps the current gateway.
     same_version: "{{ ':' if ':' in address else '^[0-9./]+$' }}"
     static_addresses: "{{ current_nic.static_addresses | default([]) }}"
