@@ -47,6 +47,15 @@ class Recorder:
         if self._repeat != "all":
             units = set(map(self._plan.unit_of, due))
             keep(config, items, lambda item: self._plan.unit_of(item.nodeid) in units)
+        self._start_with_unproven_files(items)
+
+    def _start_with_unproven_files(self, items: list[pytest.Item]) -> None:
+        # A test that has never passed is the most likely to find a fault, and a fix of the product
+        # outdates every pass before the fix.
+        attempts = ledger.load(self._stage)
+        proven = {attempt.test for attempt in attempts if attempt.outcome is Outcome.PASSED}
+        unproven_files = {item.path for item in items if item.nodeid not in proven}
+        items.sort(key=lambda item: item.path not in unproven_files)
 
     def _is_own(self, item: pytest.Item) -> bool:
         return self._plan.home_of(item.nodeid, in_ci=not is_beyond_ci(item)) == self._stage

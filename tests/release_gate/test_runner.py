@@ -115,6 +115,17 @@ def test_only_an_ordered_file_is_repeated_whole(checkout: Checkout) -> None:
 
 
 @pytest.mark.slow
+def test_file_with_a_test_that_has_never_passed_runs_first(checkout: Checkout) -> None:
+    checkout.add("a", "def test_proven(): pass")
+    checkout.add("b", REPAIRABLE)
+    checkout.plan.stages["a"].tests.update(checkout.plan.stages.pop("b").tests)
+    checkout.run()
+    Path("repaired").touch()
+    write("blixard/fix.py", "")
+    assert checkout.run() == (0, ["test_good", "test_bad", "test_good", "test_proven"])
+
+
+@pytest.mark.slow
 def test_second_attempt_does_not_excuse_a_wrong_result(
     checkout: Checkout, capsys: pytest.CaptureFixture[str]
 ) -> None:
