@@ -35,7 +35,8 @@ def qemu_io(disk: Path, command: str) -> None:
 def make_vm_as_documented(node: DaemonProcess, uuid: str, directory: Path) -> None:
     """Run the commands of the manual, which make the VM `NAME` from a restored root disk."""
     section = (PAGES / "full-disk.md").read_text().partition("## Using restored data")[2]
-    section = section.replace("/var/lib/blixard/vms/UUID", f"{node.data_dir}/vms/{uuid}")
+    section = section.partition("\n##")[0]
+    section = section.replace("FILE", str(Layout(node.data_dir).root_disk(uuid)))
     section = section.replace("rescued.qcow2", f"{directory}/rescued.qcow2")
     section = section.replace("create rescued", f"create {NAME} --memory 64MiB")
     convert, *commands = re.findall(r"(?m)^    (?:blixard )?(.+)$", section)
