@@ -96,6 +96,8 @@ class Scenario:
         (old,) = self._old_disks()
         before = old_host.run("sha256sum", *old["paths"])
         assert f"old-disk delete {old['id']}" in self._cli("status")
+        # The leader clears the mark with its next probe, which can follow the node's own reports.
+        wait_until(self._is_reachable_again, f"{LOST} is marked as reachable", SECONDS)
         self._cli("vm", "migrate", "web1", "--to", LOST)
         assert old_host.run("sha256sum", *old["paths"]) == before, (
             "the migration changed the old disk"
@@ -207,6 +209,9 @@ class Scenario:
     def _show(self, name: str) -> dict[str, Any]:
         found: dict[str, Any] = json.loads(self._cli("vm", "show", name, "-o", "json"))
         return found
+
+    def _is_reachable_again(self) -> bool:
+        return not json.loads(self._cli("node", "show", LOST, "-o", "json"))["silent_since_ms"]
 
     def _old_disks(self) -> list[dict[str, Any]]:
         found: list[dict[str, Any]] = json.loads(self._cli("vm", "old-disk", "list", "-o", "json"))
