@@ -74,7 +74,7 @@ def pools(cluster: WebCluster, directory: Path) -> Rounds:
     client.set_pool(PoolSpec(name="deleted", path=absent))
     client.set_pool(PoolSpec(name="edited", path=absent, tenant="acme", nodes=("n1",)))
     client.set_pool(PoolSpec(name="fast", path=str(common), plain_directory=True))
-    client.create_volume("moved", 8)
+    client.create_volume("cache", 8)
 
     def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
         return Case(f"pool.{kind}", "/pools", [step], fields, {f"pool/{name}": expected})
@@ -82,12 +82,12 @@ def pools(cluster: WebCluster, directory: Path) -> Rounds:
     nas = {"spec.name": "nas", "spec.path": absent, "spec.shared": True}
     edit = {"spec.tenant": "", "spec.nodes": "", "spec.quotas_mib": "acme=2"}
     edited = {"tenant": "", "nodes": [], "quotas_mib": {"acme": 2048}}
-    moved = {"volume/moved": {"pool": "fast"}}
+    moved = {"volume/cache": {"pool": "fast"}}
     yield [
         case("set", "nas", "Create pool", nas, {"shared": True}),
         case("set", "edited", ("Actions for edited", "Edit"), edit, edited),
         case("delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
-        Case("volume.move", "/volumes", [("Actions for moved", "Move")], {"pool": "fast"}, moved),
+        Case("volume.move", "/volumes", [("Actions for cache", "Move")], {"pool": "fast"}, moved),
     ]
 
 

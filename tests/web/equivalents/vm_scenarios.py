@@ -112,8 +112,7 @@ def static_address_and_rebuild(cluster: WebCluster, directory: Path) -> Rounds:
     fields = {"image": "next:2", "confirmation": "app"}
     yield [on_vm("vm.rebuild", "app", "Rebuild", fields, {"image": "next:2", "state": "stopped"})]
     login = {"replace_user_data": True, "user": "anna", "ssh_keys": SSH_KEY}
-    yield [Case("vm.edit", "/edit-vm/app", [], login, {"vm/app": {"state": "stopped"}})]
-    assert cluster.client.vm("app").user_data_sha256
+    yield [Case("vm.edit", "/edit-vm/app", [], login, {"vm/app": {"has_user_data": True}})]
 
 
 @scenario("vm.start vm.stop vm.restart vm.pause vm.resume vm.migrate vm.clone vm.rename vm.delete")
