@@ -377,11 +377,9 @@ def trash(cluster: WebCluster, _directory: Path) -> Rounds:
     client, data_dir = cluster.client, cluster.data_dir("n1")
     for name in ("wanted", "useless"):
         trashed_volume(client, data_dir, name)
+    yield [case("wanted", "Restore", "restored"), case("useless", "Purge", "")]
+    # The host's screen is still open, and must show the new entry without a reload.
     refused_volume(client, data_dir, "doubtful")
-    yield [
-        case("doubtful", "Move to trash", "trashed"),
-        case("wanted", "Restore", "restored"),
-        case("useless", "Purge", ""),
-    ]
+    yield [case("doubtful", "Move to trash", "trashed")]
     for entry in client.trash():
         client.purge_trash(entry.id)

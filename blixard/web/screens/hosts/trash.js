@@ -66,7 +66,7 @@ const COLUMNS = [
  * @param {{node: string}} props
  */
 export function Trash({ node }) {
-  const entries = useCall(LIST, can(LIST) ? { node } : null).data?.entries;
+  const entries = useCall(LIST, can(LIST) ? { node } : null, { every: 10_000 }).data?.entries;
   if (!entries?.length) return null;
   return html`<${Card} flush title="Trash" subtitle="Data that has no record, or that this host refuses to delete.">
     <${Table} label="Trash" columns=${COLUMNS} rows=${entries} />
