@@ -102,6 +102,7 @@ def open_case(page: Page, case: Case) -> Locator:
             step(page)
     marked = f'[data-change="{case.kind}"]'
     form = page.locator(f"{marked} form, form:has({marked})")
+    form.wait_for()  # A remedy's button loads its dialog first, and an absent form is never busy.
     for name, value in case.fields.items():
         _enter(form, name, value)
     # The text and the button follow the last input only after the next frame has been drawn.
