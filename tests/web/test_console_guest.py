@@ -61,7 +61,9 @@ def test_typing_reaches_the_guests_shell(visit: Visit, client: Client, guest_ima
     frame = page.frame_locator("iframe")
     expect(frame.get_by_role("status")).to_have_text("Connected")
     frame.locator(".xterm-screen").click()
-    page.keyboard.type("sleep 1000\n")
+    page.keyboard.type("(echo sleeping=$((1 + 1)); exec sleep 1000)\n")
+    # Until the command runs, the terminal is in raw mode, where Ctrl-C sends no signal.
+    expect(frame.locator(".xterm-rows")).to_contain_text("sleeping=2")
     page.keyboard.press("Control+c")
     page.keyboard.type("echo answer=$((6 * 7))\n")
     expect(frame.locator(".xterm-rows")).to_contain_text("answer=42")
