@@ -811,6 +811,8 @@ releases:
   0.19.0:
     changes:
       bugfixes:
+      - relay - with ansible-core 2.22, an unreachable relay host no longer ends a
+        play that has ``any_errors_fatal``.
       - All list options and list variables of roles parse a string, or refuse it.
         Roles read such a string by character.
       - blixard_maintenance_lock - the quorum check counts all hosts of a batch, and

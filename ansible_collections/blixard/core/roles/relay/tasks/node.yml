@@ -13,6 +13,7 @@
   register: blixard_relay_cas
   ignore_unreachable: true
   ignore_errors: "{{ ansible_check_mode }}" # the relay may not be set up yet
+  any_errors_fatal: false # Otherwise an unreachable host ends the play, even if it is ignored.
 
 - name: Read the relays' tokens
   ansible.builtin.slurp:
@@ -23,6 +24,7 @@
   no_log: true
   ignore_errors: "{{ ansible_check_mode }}"
   ignore_unreachable: true
+  any_errors_fatal: false
   when: blixard_relay_cas is reachable
 
 # A relay host that is down must not block changes to the nodes that already have their files.
