@@ -151,7 +151,9 @@ def test_the_public_node_rejoins(cluster: NatLab) -> None:
     assert cluster.cli(PUBLIC, "vm", "exec", f"on-{B}", "--", "uname") == "Linux"
     for node in NODES:
         log = cluster.lab.run_on(node, "journalctl -q -o cat -u blixardd")
-        assert "Traceback" not in log
+        # pytest shortens a long operand, and the journal is deleted with the lab.
+        start = log.find("Traceback")
+        assert start < 0, f"{node} logged a traceback: {log[max(start - 300, 0) : start + 5000]}"
         # Both nodes behind NAT have the same private address, so gRPC would log this if a node
         # connected to itself.
         assert "No match found for server name" not in log
