@@ -91,8 +91,11 @@ async def test_migration_spares_the_disks_on_its_target(
     await cluster.run("vm stop db --force")
     async with surviving(target, "vms", "volumes", "fake", "descriptions"):
         await cluster.run("vm migrate db --to node1")
+        # A migration has no leftovers before its end, which node2 may not have applied yet.
         await cluster.until(
-            lambda: not any(o.leftovers for o in target.context.state.operations.values())
+            lambda: all(
+                o.ended and not o.leftovers for o in target.context.state.operations.values()
+            )
         )
     if refusal == "newer":
         make_newer(target.data_dir, "vm")
