@@ -49,6 +49,8 @@ async def assert_is_complete(cluster: OperatedCluster, name: str, data: list[str
     """Start a VM from `add_pooled_vm`, check its data and its TPM, and revert to its snapshot."""
     await cluster.run(f"vm start {name}")
     vm = cluster.vm(name)
+    # Right after a boot, the command can return because of the report from before the boot.
+    await cluster.until(lambda: vm.uuid in cluster[vm.node].guest_devices())
     assert read_disks(cluster, name) == data
     assert await cluster[vm.node].backend.read_tpm_state(vm.uuid) == TPM_STATE
     await cluster.run(f"vm snapshot revert {name} before")
