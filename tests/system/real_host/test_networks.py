@@ -91,6 +91,12 @@ def test_the_network_limit_slows_the_traffic_from_a_guest(
     def mbit_per_second() -> float:
         host.run(f"systemd-run --unit sink --collect -p Type=notify python3 -c '{SINK}'")
         in_guest(client, vm, f"head -c {SENT_BYTES} /dev/zero | nc {gateway} 9000")
+        # nc can exit while the guest's kernel still sends, so the sink may not have a result yet.
+        wait_until(
+            lambda: host.run("systemctl show --value --property LoadState sink") == "not-found",
+            "the sink has exited",
+            SECONDS,
+        )
         return SENT_BYTES * 8 / 1e6 / float(host.run("cat /run/sink.seconds"))
 
     def set_limit(mbit: int) -> None:
