@@ -33,8 +33,11 @@ def test_a_new_cluster_restores_after_every_object_was_overwritten_or_deleted(
     old.set_up(lock_days=1, cluster_state=True)
     first, first_disks = old.back_up(1, blocks=8), old.disks()
     assert old.copy().copied_backups == 1
+    copied_at = int(time.time())
     second, second_disks = old.back_up(2), old.disks()
     old.change(lock_days=5)
+    # State backups are ordered by their IDs, which hold the time in whole seconds.
+    wait_until(lambda: int(time.time()) > copied_at, "the next second begins")
     increment = old.copy()
     assert (increment.copied_backups, increment.backups) == (1, 2)
     assert increment.uploaded_bytes < 5 * BLOCK
