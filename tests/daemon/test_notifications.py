@@ -101,6 +101,9 @@ async def test_a_node_that_starts_without_quorum_reports_that(
 ) -> None:
     async with AsyncClient(cluster.endpoint("n3")) as client:
         await client.notification_targets()
+    # After a kill, n3 might not know that the newest target is committed: a node saves the commit
+    # index only at its next tick.
+    await asyncio.to_thread(cluster.daemons["n3"].stop)
     for name in cluster.names:
         await cluster.kill(name)
     await asyncio.to_thread(cluster.daemons["n3"].launch)
