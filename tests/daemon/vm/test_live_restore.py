@@ -12,6 +12,7 @@ from blixard.model.ha import HaMode
 from blixard.model.vm import DiskSpec
 from blixard.reconcile.live_copy import session
 from blixard.reconcile.live_copy.source import CopyJob
+from blixard.reconcile.replication.plan import is_current
 from blixard.services.backup.live_source import BackupSource
 from blixard.services.views.ha import vm_ha
 from tests.daemon.replication.test_failover_and_restore import (
@@ -47,6 +48,8 @@ async def test_advice_and_waiting_work(pair: Pair, outage: list[str]) -> None:
     await pair.vm("db", "node2", protect=REPLICATED, disks=(DiskSpec("data", 4),))
     await pair.run("vm backup create db")
     await pair.run("vm stop db")
+    # A report of the replica that is committed after the restore would list that replica again.
+    await pair.until(lambda state: is_current(vm := state.vm("db"), vm.kept_standbys[0]))
     assert "--for copied" in await pair.run("vm backup restore db --replace --live --yes")
     content.write(overlay_path(paths(pair)["data"]), 0, b"new")
     assert "(live restore)" in await pair.run("vm list")
