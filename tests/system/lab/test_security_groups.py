@@ -12,6 +12,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from blixard.model.errors import BlixardError
 from blixard.model.network import NetworkSpec
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
@@ -28,6 +29,7 @@ DB, WEB = "10.20.0.11", "10.20.0.12"
 FROM_WEB = SecurityRule(protocol="tcp", ports="9000-9001", label="role=web")
 OPEN, CLOSED = 9001, 9002
 NFT = "/usr/sbin/nft"
+EMULATOR_BUG = "iotlb_to_section: Assertion"
 PROBE = f"(ping -i 0.2 {DB} >/tmp/pings || ping {DB} >/tmp/pings) >/dev/null 2>&1 &"
 RECEIVE = "(sleep 100000 | nc -l -p 9000 >/tmp/received) >/dev/null 2>&1 &"
 SEND = f"(i=0; while echo $((i += 1)); do sleep 0.2; done | nc {DB} 9000) >/dev/null 2>&1 &"
@@ -61,8 +63,20 @@ def env() -> Iterator[LabEnvironment]:
         yield created
 
 
+def boot_db(env: LabEnvironment) -> None:
+    """QEMU 10.0 can abort while it emulates the boot of two vCPUs. Only that crash is tolerated."""
+    try:
+        wait_for_boot(env, "db")
+    except BlixardError:
+        host = env.hosts[env.client().vm("db").node]
+        if EMULATOR_BUG not in host.run("tail", "/var/log/libvirt/qemu/db.log"):
+            raise
+        env.client().start_vm("db")
+        wait_for_boot(env, "db")
+
+
 def listen(env: LabEnvironment) -> None:
-    wait_for_boot(env, "db")
+    boot_db(env)
     for port in (OPEN, CLOSED):
         shell(env, "db", f"(while echo hello | nc -l -p {port}; do :; done) >/dev/null 2>&1 &")
     wait_until(lambda: succeeds(env, "db", f"netstat -ltn | grep :{CLOSED}"), "db listens")
