@@ -51,7 +51,8 @@ async def upload(base: RbdImage, overlay: Overlay) -> None:
         await draft.create(await base_bytes(overlay))
         await copy_image(overlay, draft)
         await draft.create_snapshot(SNAPSHOT)
-        if await draft.rename(base):
+        # rbd can report success for both of two concurrent renames to the same name.
+        if await draft.rename(base) and await draft.info() is None:
             _log.info("uploaded a base image", image=base.name.spec)
         else:  # Another node was faster.
             await draft.remove()

@@ -17,6 +17,7 @@ from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.checkpoints import LentConnection
 from blixard.hypervisor.contract.domain import Overlay
 from blixard.hypervisor.storage.rbd import RbdDriver
+from blixard.hypervisor.storage.rbd_images import RbdImage
 from blixard.model.errors import BlixardError
 from tests.hypervisor.hosts import guest_directory
 from tests.hypervisor.rbd_disks import RbdPool, own_rbd_pool
@@ -63,6 +64,24 @@ async def test_nodes_share_one_base_image_until_its_last_clone_is_gone(
     await interrupted_upload.create(MIB)
     await driver.remove_unused_bases(overlays[0].path, ())
     assert pool.images() == []
+
+
+async def test_the_loser_of_a_concurrent_upload_removes_its_copy(
+    pool: RbdPool, image: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Ceph reports success to the loser of a close race, which a test cannot force."""
+
+    async def lose_the_race(draft: RbdImage, target: RbdImage) -> bool:
+        monkeypatch.undo()
+        await driver_for(pool).create_root_disk(overlay_in(pool, image))
+        return not await draft.rename(target)
+
+    monkeypatch.setattr(RbdImage, "rename", lose_the_race)
+    overlay = overlay_in(pool, image)
+    await driver_for(pool).create_root_disk(overlay)
+
+    assert [name for name in pool.images() if not name.startswith("vm-")] == [f"base-{SHA256}"]
+    assert pool.read(overlay.path) == image.read_bytes().ljust(2 * MIB, b"\0")
 
 
 async def test_lent_connections_write_and_read_a_clone(pool: RbdPool, image: Path) -> None:
