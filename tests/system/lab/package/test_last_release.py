@@ -41,6 +41,11 @@ def test_no_guest_reboots(release: Path, package: Path, tmp_path: Path) -> None:
         hosts.install_collection(old)
         hosts.play("bootstrap", blixard_deb=old_package)
         hosts.run("node1", "blixard vm backup init nas")
+        # A node reports its guard a few seconds after it has joined.
+        wait_until(
+            lambda: "cannot be fenced" not in hosts.run("node1", "blixard cluster ha status"),
+            "every node can be fenced",
+        )
         for node in GUEST_HOSTS:
             hosts.start_guest(node, "--copies 1 --ha restart")
         guests = [hosts.guests(node) for node in GUEST_HOSTS]
