@@ -27,6 +27,8 @@ def test_pool_is_imported_and_orphans_are_adopted_or_deleted(
         shutil.copytree(path, saved)
         client.delete_volume("survivor")
         wait_until(lambda: not client.pool("former").disks, "the pool is empty")
+        # The daemon removes the description after the record, and could remove the restored copy.
+        wait_until(lambda: not any(path.glob("*/descriptions/*.json")), "the description is gone")
         client.delete_pool("former")
     shutil.copytree(saved, path, dirs_exist_ok=True)
     assert "already has 1 disk of another pool" in create_pool()["warnings"][0]
