@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -81,6 +82,12 @@ async def test_nodes_change_between_the_voter_and_agent_roles() -> None:
             await wait_for_member("n3", lambda member: not member.votes)
 
             await cluster.kill("n2")  # the quorum now needs a1's vote
+            # The role change has restarted n3, and its start can outlast the client's retries.
+            await until(
+                partial(asyncio.to_thread, get, cluster.daemons["n3"], "/ready"),
+                "n3 is ready",
+                holds=lambda reply: reply[0] == 200,
+            )
             async with AsyncClient(cluster.endpoint("n3")) as third:
                 await third.create_token("kept", Role.VIEWER)
                 assert await has_token(third, "kept")
