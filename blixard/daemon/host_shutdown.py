@@ -19,6 +19,7 @@ from blixard.model.requests import PowerProgress
 from blixard.reconcile.host import power_progress, shutdown
 from blixard.reconcile.host.guest_shutdown import GuestShutdown
 from blixard.reconcile.host.shutdown import ShutdownPlan
+from blixard.state.feature_levels import is_too_old_to_serve
 
 _log = structlog.get_logger(__name__)
 
@@ -67,7 +68,9 @@ class HostShutdown:
         runtime.operation_loop.begin_shutdown()
         if runtime.lease_loop is not None:
             runtime.lease_loop.announce_shutdown()
-        work = [runtime.shutdown_report_loop.report(is_shutting_down=True), self._follow_peers()]
+        work = [self._follow_peers()]
+        if not is_too_old_to_serve(self._node.state):
+            work.insert(0, runtime.shutdown_report_loop.report(is_shutting_down=True))
         # A daemon that is still starting leaves the guests to libvirt-guests.
         if (loops := runtime.vm_loops) is not None:
             self._guests = GuestShutdown(loops.ports, self._began_at + plan.seconds, self._is_due)

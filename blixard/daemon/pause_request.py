@@ -7,7 +7,6 @@ data directory of each node instead, and a command makes those changes.
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -19,43 +18,24 @@ from blixard.daemon.host.node_report import retry_until_committed
 from blixard.daemon.node import Node
 from blixard.fileio.sync import sync_directory
 from blixard.model.replicated.commands import Body
-from blixard.model.restore_pause import (
-    INCARNATIONS_LEVEL,
-    RESTORE_PAUSE_LEVEL,
-    AcknowledgeRestore,
-    PrepareRestoredState,
-    SetRestorePause,
-)
+from blixard.model.restore_pause import AcknowledgeRestore, PrepareRestoredState
 
 
 async def pause_if_requested(node: Node, cleanup: AsyncExitStack) -> None:
     """Report the restore if the request file exists, and remove the file."""
-    request, state_at_ms = node.data_dir / REQUEST_FILE, node.state.clock_ms
-
-    async def report(body: Body) -> None:
-        await _commit(node, body)
+    request = node.data_dir / REQUEST_FILE
+    if await in_thread(request.exists):
+        position = node.log_position()
+        await _commit(
+            node, PrepareRestoredState(state_at_ms=node.state.clock_ms, position=position)
+        )
         await in_thread(partial(_remove_durably, request))
-
-    async def pause() -> None:
-        async for _ in node.consensus.watch():
-            if node.state.level >= RESTORE_PAUSE_LEVEL:
-                await report(SetRestorePause(paused=True, state_at_ms=state_at_ms))
-                return
-
-    def run_in_background(work: Coroutine[object, object, None]) -> None:
+        await _commit(node, AcknowledgeRestore())
+    elif node.settings.node.name in node.state.restore_unacknowledged_by:
+        # In the background, because a start needs no quorum.
+        work = _commit(node, AcknowledgeRestore())
         task = spawn(work, name="restore pause", on_failure=node.on_failure)
         cleanup.push_async_callback(cancel_and_wait, task)
-
-    if not await in_thread(request.exists):
-        if node.settings.node.name in node.state.restore_unacknowledged_by:
-            run_in_background(_commit(node, AcknowledgeRestore()))  # A start needs no quorum.
-    elif node.state.level >= INCARNATIONS_LEVEL:
-        await report(PrepareRestoredState(state_at_ms=state_at_ms, position=node.log_position()))
-        await _commit(node, AcknowledgeRestore())
-    elif node.state.level >= RESTORE_PAUSE_LEVEL:
-        await pause()
-    else:  # The level is activated only after all nodes have started.
-        run_in_background(pause())
 
 
 async def _commit(node: Node, body: Body) -> None:

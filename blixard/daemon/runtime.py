@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.supervision import spawn_restarting
+from blixard.aiokit.tasks import spawn
 from blixard.config.image_catalog import build_catalog
 from blixard.consensus.raft.membership import Membership
 from blixard.daemon.backup.stores import (
@@ -91,7 +92,9 @@ from blixard.services.cluster.witness import no_hypervisor_error
 from blixard.services.images.replicas import nodes_with_intact_replica
 from blixard.services.migration.balancing import LoadEvaluator
 from blixard.services.pipeline import Pipeline
+from blixard.services.validation.version_gate import joint_upgrade_reason
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import is_too_old_to_serve
 from blixard.usage.recorder import UsagePorts, UsageRecorder
 
 
@@ -253,7 +256,11 @@ class NodeRuntime:
         self.pipeline = Pipeline(
             self.node_ctx,
             metrics=node.metrics,
-            readiness=lambda: node.not_ready_reason or node.engine.follow_error,
+            readiness=lambda: (
+                joint_upgrade_reason(node.state)
+                or node.not_ready_reason
+                or node.engine.follow_error
+            ),
             can_lead=lambda: self._cluster_loops_started and node.not_ready_reason != STOPPING,
             before_metrics=self._update_metrics,
             user_name=host.user_name,
@@ -331,15 +338,54 @@ class NodeRuntime:
         )
 
     async def open(self) -> None:
-        """Start sampling usage, open the image store, and remove image files without a record."""
+        """Start sampling usage, and open the image store and the trash."""
         self._cleanup.push_async_callback(self.node_ctx.usage.close)
         self.node_ctx.usage.start()
         await self.node_ctx.images.open()
         await self.node_ctx.gate.trash.open()
+        if not is_too_old_to_serve(self.node.state):
+            await self._start_cleaning_up()
+
+    async def _start_cleaning_up(self) -> None:
         self._cleanup.push_async_callback(
             cancel_tasks, [start_upkeep(self.node, self.node_ctx.gate)]
         )
         await self.pipeline.import_tracker.sweep()
+
+    async def wait_for_joint_upgrade(self, open_backend: Callable[[], Awaitable[Backend]]) -> None:
+        """Wait until all members run this version, in a state that is too old to serve.
+
+        Only the membership loop runs, which activates the new level. The VM loops are built but
+        not started, so that the node can check disks for the removal of a dead member, and can shut
+        its guests down with the host.
+        """
+        node = self.node
+        self.cluster_loops.members.start()
+        # The report must not wait for the hypervisor, or one host could hold up the whole cluster.
+        report = node.registration.report_version()
+        tasks = [spawn(report, name="version report", on_failure=node.on_failure)]
+        self._cleanup.push_async_callback(cancel_tasks, tasks)
+        idle = AsyncExitStack()
+        self._cleanup.push_async_callback(idle.aclose)
+
+        async def attach_hypervisor() -> None:
+            backend = await open_backend()
+            idle.push_async_callback(backend.close)
+            self.vm_loops = self._build_vm_loops(backend)
+            idle.push_async_callback(self.vm_loops.close)
+
+        if not self._is_witness:
+            tasks.append(spawn(attach_hypervisor(), name="hypervisor", on_failure=node.on_failure))
+        async for _ in node.consensus.watch():
+            if not is_too_old_to_serve(node.state):
+                break
+        else:
+            raise BlixardError(Code.UNAVAILABLE, "the node stopped before the upgrade was finished")
+        await cancel_tasks(tasks)
+        self.vm_loops = None
+        await idle.aclose()
+        await self.cluster_loops.members.close()
+        await self._start_cleaning_up()
 
     def start_cluster_loops(self) -> None:
         """Start the loops that manage the cluster while this node is the leader."""
@@ -387,18 +433,7 @@ class NodeRuntime:
         await register()
         # Take a baseline, so that the metrics count only migrations that end from now on.
         self._update_gauges()
-        self.vm_loops = VmLoops(
-            node,
-            backend,
-            self.peers,
-            images=node_ctx.images,
-            gate=node_ctx.gate,
-            image_replicas=node_ctx.image_ports.image_replicas,
-            secrets=node_ctx.secrets,
-            fencing=self.lease_loop or NoFencing(),
-            power_progress=node_ctx.power_progress,
-            open_live_source=partial(open_source, node_ctx),
-        )
+        self.vm_loops = self._build_vm_loops(backend)
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()
         self.health_loop.attach(backend, self.vm_loops.disk_errors)
@@ -422,6 +457,21 @@ class NodeRuntime:
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
         scrubs += start_rollback_checks(node_ctx.backup_ports, node.on_failure)
         await self.vm_loops.catch_up.wait_briefly()
+
+    def _build_vm_loops(self, backend: Backend) -> VmLoops:
+        node, node_ctx = self.node, self.node_ctx
+        return VmLoops(
+            node,
+            backend,
+            self.peers,
+            images=node_ctx.images,
+            gate=node_ctx.gate,
+            image_replicas=node_ctx.image_ports.image_replicas,
+            secrets=node_ctx.secrets,
+            fencing=self.lease_loop or NoFencing(),
+            power_progress=node_ctx.power_progress,
+            open_live_source=partial(open_source, node_ctx),
+        )
 
     def _start_link_loop(self) -> asyncio.Task[None]:
         ports = LinkPorts(

@@ -45,6 +45,7 @@ from blixard.security.pki import NodeCredentials, ensure
 from blixard.security.secretbox import SecretBox
 from blixard.services.staging.restore_staging import remove_leftovers_periodically
 from blixard.services.startup_gate import StartupGate
+from blixard.services.validation.version_gate import joint_upgrade_reason
 
 _log = structlog.get_logger(__name__)
 
@@ -212,6 +213,10 @@ class Daemon:
         self._startup_gate.serve(peers.build_router(runtime.pipeline))
         self._listeners.serve_sign_in(make_sign_in(self.settings, runtime.pipeline))
         renewer.start()
+        if reason := joint_upgrade_reason(node.state):
+            _log.info("waiting for the upgrade of all members", reason=reason)
+            node.not_ready_reason = "waiting for the upgrade of all members"
+            await runtime.wait_for_joint_upgrade(self._open_backend)
         runtime.start_cluster_loops()
         return runtime
 
@@ -281,14 +286,15 @@ class Daemon:
         _publish_ca_certificate(self._data_dir, credentials.ca_cert_pem)
         return credentials
 
-    async def _open_backend(self, lease_loop: LeaseLoop) -> Backend:
+    async def _open_backend(self, lease_loop: LeaseLoop | None = None) -> Backend:
         """Open the backend. If the hypervisor is not up yet, wait and report that in /ready."""
         self._node.not_ready_reason = "detecting the accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
         backend = await make_backend(
             self.settings, owner=owner, is_clock_trusted=lambda: self._node.clocks.is_trusted
         )
-        lease_loop.report_frozen_to(backend.set_fenced)
+        if lease_loop is not None:
+            lease_loop.report_frozen_to(backend.set_fenced)
         while True:
             try:
                 await backend.open()

@@ -19,7 +19,6 @@ NEW_PATHS = {
     "durations": "syntax.durations",
     "governing_requests": "requests.policies",
     "member": "replicated.members",
-    "older_form": "replicated.legacy_json",
     "record": "replicated.records",
     "request_id": "syntax.request_id",
     "rule": "syntax.rule",

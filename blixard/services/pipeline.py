@@ -7,31 +7,19 @@ call metrics are implemented in `blixard.transport.calls`.
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
 from functools import lru_cache, partial
-from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from blixard.aiokit.pacing import compute
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.replicated.legacy_json import older_form
 from blixard.model.replicated.records import VmRecord
-from blixard.model.requests import (
-    FetchVmImageRequest,
-    JoinClusterRequest,
-    SetNodeBmcRequest,
-    SetNotificationTargetRequest,
-    SetPoolRequest,
-)
 from blixard.model.syntax import request_id as ids
 from blixard.model.syntax import validate
-from blixard.model.vm import VmSpec
 from blixard.observability.metrics import Metrics
 from blixard.schema.methods import Effect, Routing
 from blixard.security import (
@@ -44,7 +32,6 @@ from blixard.security import (
 )
 from blixard.security.principal import Principal
 from blixard.security.rate_limit import RateLimiter
-from blixard.security.secretbox import SecretBox
 from blixard.services.audit.service import (
     record_cross_tenant_access,
     record_denied,
@@ -62,9 +49,12 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.problems.service import ProblemService
 from blixard.services.problems.support_archive import Route
 from blixard.services.registry import build_handlers, validate_request
+from blixard.services.request_digest import request_digest
 from blixard.services.sessions import Sessions
 from blixard.services.shutdown import ShutdownSignal
 from blixard.services.validation.normalize import normalize_request
+from blixard.services.validation.version_gate import SERVED_DURING_JOINT_UPGRADE, check_new_features
+from blixard.state.feature_levels import is_too_old_to_serve
 from blixard.state.results import FUTURE_SLACK_MS, earliest_accepted_ms
 
 HEALTH_METHOD = "ClusterService/HealthCheck"
@@ -78,7 +68,6 @@ SCOPES_MAX = 256
 
 _CLUSTER = (policy.CLUSTER,)
 _read_caller_certificate = lru_cache(maxsize=1024)(caller_certificate.read)
-_encoder = msgspec.json.Encoder(order="deterministic")
 
 
 class Pipeline:
@@ -227,6 +216,7 @@ class Pipeline:
                 Code.UNAVAILABLE, f"not ready: {reason}", retry_after=1.0, reason=Reason.NOT_READY
             )
         validate_request(call.request)
+        check_new_features(self._node_ctx.state, call.method, call.request)
         check_owner(call, node_ctx.state)
         if call.method.effect is not Effect.REPLICATED:
             return CallContext(
@@ -236,10 +226,13 @@ class Pipeline:
             raise BlixardError(Code.UNAVAILABLE, skew_error)
         if (request_id := self._validate_request_id(call.request_id)) != call.request_id:
             call = replace(call, request_id=request_id)
-        digest = partial(request_digest, call, self._node_ctx.secrets)
+        digest = partial(self._digest, call)
         return CallContext(
             node_ctx=node_ctx, call=call, digest=digest, authorizer=self._call_authorizer
         )
+
+    def _digest(self, call: Call) -> str:
+        return request_digest(call, self._node_ctx.secrets, self._node_ctx.state)
 
     def _can_serve_before_ready(self, call: Call) -> bool:
         """Return whether to serve a call although the node is not ready.
@@ -249,6 +242,8 @@ class Pipeline:
         """
         is_forwarded_to_leader = call.entry_node and call.method.where is Routing.LEADER
         is_diagnosis = call.method.key == HEALTH_METHOD or call.method.service == "ProblemService"
+        if is_too_old_to_serve(self._node_ctx.state):
+            return is_diagnosis or call.method.key in SERVED_DURING_JOINT_UPGRADE
         return is_diagnosis or (bool(is_forwarded_to_leader) and self._can_lead())
 
     def context_for(self, principal: Principal) -> NodeContext:
@@ -406,36 +401,3 @@ class Pipeline:
             self._metrics.problems.set(problems)
             await self._before_metrics()
             return await compute(self._metrics.render)
-
-
-def request_digest(call: Call, secrets: SecretBox) -> str:
-    """Return a hash of the call's method, caller and request.
-
-    The digest is stored with the request ID, to detect a different request that reuses the ID.
-    Because the digest is stored, secrets such as user-data are replaced by keyed fingerprints. With
-    a plain hash, anyone who knew the rest of the request could guess passwords offline.
-    """
-    request: Any = call.request
-    if isinstance(request, JoinClusterRequest):
-        # These fields may differ between retries of the same request.
-        request = replace(request, now_ms=0, shows="", relays=(), relay_connected=False)
-    if isinstance(request, SetNotificationTargetRequest):
-        routing_key = secrets.fingerprint(request.routing_key)
-        request = replace(request, url=secrets.fingerprint(request.url), routing_key=routing_key)
-    if isinstance(request, FetchVmImageRequest | SetNotificationTargetRequest):
-        header_fingerprints = {
-            name: secrets.fingerprint(value) for name, value in request.headers.items()
-        }
-        password = secrets.fingerprint(request.password)
-        request = replace(request, password=password, headers=header_fingerprints)
-    if isinstance(request, SetNodeBmcRequest):
-        request = replace(request, password=secrets.fingerprint(request.password))
-    if isinstance(request, SetPoolRequest) and request.ceph_key:
-        request = replace(request, ceph_key=secrets.fingerprint(request.ceph_key))
-    spec = getattr(request, "spec", None)
-    if isinstance(spec, VmSpec) and spec.user_data:
-        spec = replace(spec, user_data=secrets.fingerprint(spec.user_data))
-        request = replace(request, spec=spec)
-    parts = (call.method.key.encode(), call.principal.describe().encode())
-    content = older_form(_encoder.encode(request))
-    return hashlib.sha256(b"\0".join((*parts, content))).hexdigest()

@@ -41,6 +41,22 @@ def common_level(state: ClusterState) -> int:
     return min((node_level(state, name) for name in names), default=0)
 
 
+def upgrade_is_finished(state: ClusterState) -> bool:
+    """Return whether all nodes run this version, so that its new features can be used."""
+    return state.level >= c.FEATURE_LEVEL
+
+
+def is_too_old_to_serve(state: ClusterState) -> bool:
+    """Return whether the state is from before the last release, so that only the rules know it."""
+    return state.level < c.OLDEST_SERVED_LEVEL
+
+
+def nodes_to_upgrade(state: ClusterState) -> list[str]:
+    """Return the members that have not reported this version's feature level."""
+    names = state.members or state.nodes
+    return sorted(name for name in names if node_level(state, name) < c.FEATURE_LEVEL)
+
+
 def level_blocker(state: ClusterState, level: int) -> str:
     """Return why commands of a feature level cannot be proposed yet, or '' if they can."""
     if state.level >= level:

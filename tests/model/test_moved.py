@@ -12,7 +12,7 @@ from blixard.model.moved import NEW_PATHS
 
 RELEASED_MODULES = """
     audit base boot_state checksums cluster command durations errors foreign forward governing
-    governing_requests hardware host_cpu image member older_form operation placement platform record
+    governing_requests hardware host_cpu image member operation placement platform record
     request_id requests rule saved_text schedule secret sizes snapshot spelling standby stored_spec
     subnet taken tenant times_of_day transfer transport tunnel validate vm vm_archive vm_backup
     vm_backup_commands vm_fields vm_recovery volume

@@ -9,17 +9,20 @@ from typing import Any
 
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
+from blixard import __version__
 from blixard.aiokit.tasks import spawn
 from blixard.config.settings import Settings
 from blixard.consensus.ports import Consensus
 from blixard.daemon.cluster.engines import Engine
-from blixard.daemon.host.node_report import record_for_level, retry_until_committed
+from blixard.daemon.host.node_report import retry_until_committed
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord, Outcome
 from blixard.scheduler.placement.host_reserve import rules_for_new_node
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import is_too_old_to_serve
 
 _log = structlog.get_logger(__name__)
 
@@ -105,8 +108,24 @@ class NodeRegistration:
             # Do not block startup: the other members need this node to be up to reach quorum.
             _log.warning("waiting for quorum to register this node")
             self._spawn(retry_until_committed(partial(self._put_record, record)))
-        if record_for_level(record, self._state().level) != record:
-            self._spawn(self._put_complete_record(record))
+
+    async def report_version(self) -> None:
+        """Report this version in a state that is too old to serve, as soon as there is quorum.
+
+        The stored record is otherwise kept, so the former version can still read the log, and the
+        cluster can return to that version until the new level is activated.
+        """
+
+        async def put() -> None:
+            await self._consensus.read_index()  # Only this node's copy of the state may be old.
+            state, name = self._state(), self._settings.node.name
+            if is_too_old_to_serve(state):
+                stored = state.nodes.get(name) or NodeRecord(name=name)
+                record = replace(stored, version=__version__, level=c.FEATURE_LEVEL)
+                if not self._is_recorded(record):
+                    await self._propose(c.PutNode(node=record))
+
+        await retry_until_committed(put)
 
     async def close(self) -> None:
         """Cancel pending registration retries."""
@@ -117,34 +136,17 @@ class NodeRegistration:
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks.append(spawn(work, name="describe", on_failure=self._on_failure))
 
-    async def _put_record(self, record: NodeRecord) -> None:
+    def _is_recorded(self, record: NodeRecord) -> bool:
         state = self._state()
-        compatible = record_for_level(record, state.level)
         member = state.members.get(record.name)
         if member is not None and member.witness is not UNSET:
-            is_recorded = (member.witness.version, member.witness.level) == (
-                record.version,
-                record.level,
-            )
-        else:
-            is_recorded = state.nodes.get(record.name) == compatible
-        if is_recorded:
+            return (member.witness.version, member.witness.level) == (record.version, record.level)
+        return state.nodes.get(record.name) == record
+
+    async def _put_record(self, record: NodeRecord) -> None:
+        if self._is_recorded(record):
             return
-        await self._propose(c.PutNode(node=compatible))
-        is_new = record.name not in state.nodes
+        is_new = record.name not in self._state().nodes
+        await self._propose(c.PutNode(node=record))
         if is_new and (rules := rules_for_new_node(self._state(), record.name)):
             await self._propose(c.SetPlacementRules(rules=rules))
-
-    async def _put_complete_record(self, record: NodeRecord) -> None:
-        """Store more of the node's record as the feature level rises, until the record is complete.
-
-        Until then, `_put_record` omits the fields that members with an older version cannot read.
-        """
-        stored = record_for_level(record, self._state().level)
-        async for _ in self._consensus.watch():
-            compatible = record_for_level(record, self._state().level)
-            if compatible != stored or compatible == record:
-                await retry_until_committed(partial(self._put_record, record))
-                stored = compatible
-            if stored == record:
-                return

@@ -7,20 +7,12 @@ from collections.abc import Awaitable, Callable
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from blixard import __version__
 from blixard.config.settings import Settings
 from blixard.hypervisor.contract.backend import Backend, HostFacts
 from blixard.model.errors import BlixardError, Code
-from blixard.model.host_cpu import HOST_UUID_LEVEL, NIC_MODELS_LEVEL, RUNNING_HARDWARE_LEVEL
-from blixard.model.replicated.commands import (
-    ADDRESSES_LEVEL,
-    CPU_MODELS_LEVEL,
-    FEATURE_LEVEL,
-    PLATFORM_LEVEL,
-    SHARING_LEVEL,
-)
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.records import NodeRecord
 
 RETRY_SECONDS = 1.0
@@ -64,27 +56,6 @@ async def _host_facts(backend: Backend) -> HostFacts:
                 "waiting for the hypervisor to report the host's capabilities", error=str(error)
             )
         await asyncio.sleep(RETRY_SECONDS)
-
-
-def record_for_level(record: NodeRecord, level: int) -> NodeRecord:
-    """Return the record without the fields that older nodes cannot read.
-
-    :param level: the cluster's feature level, a version number for the features that all nodes
-        support.
-    """
-    if level < HOST_UUID_LEVEL and record.offer:
-        record = replace(record, offer=replace(record.offer, host_uuid=msgspec.UNSET))
-    if level < RUNNING_HARDWARE_LEVEL and record.offer:
-        record = replace(record, offer=replace(record.offer, vhost_features=msgspec.UNSET))
-    if level < NIC_MODELS_LEVEL and record.offer:
-        record = replace(record, offer=replace(record.offer, missing_nic_models=msgspec.UNSET))
-    if level < PLATFORM_LEVEL:
-        record = replace(record, offer=msgspec.UNSET)
-    if level < CPU_MODELS_LEVEL and record.offer:
-        record = replace(record, offer=replace(record.offer, cpu_models=msgspec.UNSET))
-    if level < ADDRESSES_LEVEL:
-        record = replace(record, nat_subnet=msgspec.UNSET, mtus=msgspec.UNSET)
-    return record if level >= SHARING_LEVEL else replace(record, image_sharing=msgspec.UNSET)
 
 
 async def retry_until_committed(propose: Callable[[], Awaitable[None]]) -> None:

@@ -112,8 +112,10 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 23
-"""The newest feature level that this version supports. A level's rules never change."""
+FEATURE_LEVEL = 24
+"""The feature level of this version. A release has one level, whose rules never change."""
+OLDEST_SERVED_LEVEL = 23
+"""The feature level of the last release. Below it, a node only waits for the others' upgrade."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):

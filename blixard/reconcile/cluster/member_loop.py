@@ -22,13 +22,7 @@ from blixard.aiokit.watermark import Watch
 from blixard.consensus.core.messages import ConfChange
 from blixard.consensus.raft.membership import Membership
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import (
-    PLACEMENT_LEVEL,
-    RELAY_LEVEL,
-    STANDBY_ADDRESSES_LEVEL,
-    Body,
-    ChangeMember,
-)
+from blixard.model.replicated.commands import Body, ChangeMember
 from blixard.model.replicated.members import MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import Outcome
 from blixard.reconcile.cluster.members import (
@@ -39,6 +33,7 @@ from blixard.reconcile.cluster.members import (
     witness_step,
 )
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import is_too_old_to_serve
 
 _log = structlog.get_logger(__name__)
 
@@ -134,12 +129,11 @@ class MemberLoop:
         own = ports.state().members.get(ports.node)
         if own is not None and own.address != self._address:
             await ports.propose(ChangeMember(name=ports.node, address=self._address))
-        if own is not None and (paths := self._own_paths()) is not UNSET and own.paths != paths:
-            await ports.propose(ChangeMember(name=ports.node, paths=paths))
-        standby = ports.standby_addresses
-        has_level = ports.state().level >= STANDBY_ADDRESSES_LEVEL
-        if own is not None and has_level and own.addresses[1:] != standby:
-            await ports.propose(ChangeMember(name=ports.node, standby_addresses=standby))
+        if own is not None and not is_too_old_to_serve(ports.state()):
+            if (paths := self._own_paths()) is not UNSET and own.paths != paths:
+                await ports.propose(ChangeMember(name=ports.node, paths=paths))
+            if own.addresses[1:] != (standby := ports.standby_addresses):
+                await ports.propose(ChangeMember(name=ports.node, standby_addresses=standby))
         if ports.changed_addresses():
             await self._report_changed_addresses()
         while ports.membership.status().is_leader:
@@ -153,8 +147,6 @@ class MemberLoop:
                 if outcome.code is not None:
                     self._log_wait_reason(outcome.message)
                     return True
-                if state.level < PLACEMENT_LEVEL <= ports.state().level:
-                    _log_capacity_limits(ports.state())
                 continue
             roles = {member.id: member.role for member in state.members.values()}
             followers = ports.membership.member_progress()
@@ -194,7 +186,7 @@ class MemberLoop:
 
     def _own_paths(self) -> MemberPaths | UnsetType:
         paths = self._ports.own_paths()
-        return UNSET if paths is None or self._ports.state().level < RELAY_LEVEL else paths
+        return UNSET if paths is None else paths
 
     async def _execute(self, step: ConfChange | TransferLeadership) -> None:
         if isinstance(step, TransferLeadership):
@@ -213,14 +205,3 @@ class MemberLoop:
         if reason and reason != self._logged_reason:
             _log.info("membership change is waiting", reason=reason)
         self._logged_reason = reason
-
-
-def _log_capacity_limits(state: ClusterState) -> None:
-    """Log the capacity limits that an upgrade has introduced."""
-    rules = state.placement_rules
-    _log.info(
-        "node capacity is now checked: a VM that does not fit causes a warning, and is refused "
-        "once a limit is set with 'blixard cluster placement'",
-        memory_per_mille=rules.memory_per_mille,
-        cpus_per_mille=rules.cpus_per_mille,
-    )

@@ -19,14 +19,13 @@ from blixard.consensus.core.messages import ConfChange, ConfChangeOp, ConfChange
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.replicated.commands import (
     FEATURE_LEVEL,
-    MEMBERS_LEVEL,
     ActivateLevel,
     AdmitMember,
     Body,
 )
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import common_level
+from blixard.state.feature_levels import common_level, is_too_old_to_serve
 
 CAUGHT_UP_ENTRIES = 1000
 """A learner is promoted once it lags by at most this many entries.
@@ -61,7 +60,7 @@ def next_command(state: ClusterState, bootstrap_member: MemberRecord) -> Body | 
     level = min(common_level(state), FEATURE_LEVEL)
     if level > state.level:
         return ActivateLevel(level=level)
-    if not state.members and state.level >= MEMBERS_LEVEL:
+    if not state.members and not is_too_old_to_serve(state):
         return AdmitMember(member=bootstrap_member, level=FEATURE_LEVEL)
     return None
 

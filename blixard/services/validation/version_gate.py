@@ -9,7 +9,7 @@ rejects these requests with the same message as the forwarding node.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from blixard.model import requests as r
 from blixard.model.base import Value
@@ -37,15 +37,22 @@ from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
 from blixard.model.restore_pause import INCARNATIONS_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
+from blixard.model.sparse_json import given_fields
 from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import CLOUD_INIT_WAIT_LEVEL, VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.model.volume import VOLUME_MOVES_LEVEL
+from blixard.schema.methods import Method
 from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.services.validation.security_groups import extended_fields
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
+from blixard.state.feature_levels import (
+    is_too_old_to_serve,
+    level_blocker,
+    nodes_to_upgrade,
+    upgrade_is_finished,
+)
 
 MULTILINE_DESCRIPTION_LEVEL = 19
 """An older node would refuse to restore or import a VM whose description has several lines."""
@@ -155,3 +162,72 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
             yield f"spec.nics[{number}].address", c.ADDRESSES_LEVEL
         if nic.forwards:
             yield f"spec.nics[{number}].forwards", c.FORWARDS_LEVEL
+
+
+NEW_METHODS: frozenset[str] = frozenset()
+"""The keys of the methods that the last release lacks. Emptied after each release."""
+NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {}
+"""The fields that the last release lacks, for each type in a request. Emptied likewise."""
+
+SERVED_DURING_JOINT_UPGRADE = frozenset(
+    {
+        "ClusterService/GetClusterStatus",
+        "ClusterService/GetHaStatus",
+        "MemberService/BackupState",
+        "MemberService/GetMemberCertificate",
+        "MemberService/GetPowerProgress",
+        "MemberService/ListMembers",
+        "MemberService/LocateMember",
+        "MemberService/RemoveMember",
+        "MemberService/RenewMemberCertificate",
+        "NodeService/ListNodes",
+        "OperationService/CheckVmDisks",
+        "VmService/ListVms",
+    }
+)
+"""What an operator needs to find and remove a dead member, and what the nodes need to meet."""
+
+
+def joint_upgrade_reason(state: ClusterState) -> str:
+    """Return what a node waits for if its state is too old to serve, or ''."""
+    if not is_too_old_to_serve(state):
+        return ""
+    names = nodes_to_upgrade(state)
+    if not names:
+        return "finishing the upgrade from a version before 0.19.0"
+    lost = names[0] if len(names) == 1 else "NAME"
+    remedy = f"If a host is lost for good, run 'blixard cluster remove {lost}'"
+    if any(state.vms_by_node.get(name) for name in names):
+        remedy += ". To recover a lost host's VMs before that, return to the former version"
+    return (
+        "the upgrade from a version before 0.19.0 needs this version on all members, and waits for "
+        f"{', '.join(names)}: install it there, and start blixardd. {remedy}"
+    )
+
+
+def check_new_features(state: ClusterState, method: Method, request: Value) -> None:
+    """Raise FAILED_PRECONDITION if the call needs this version, and a node does not run it yet."""
+    if upgrade_is_finished(state):
+        return
+    field = next(_new_fields_in_use(request, ""), "")
+    if field or method.key in NEW_METHODS:
+        waiting = ", ".join(nodes_to_upgrade(state))
+        remedy = f"upgrade {waiting} first" if waiting else "try again in a moment"
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{field or method.key} is new in this version, and the cluster's upgrade is not "
+            f"finished: {remedy}",
+            field=field,
+        )
+
+
+def _new_fields_in_use(value: object, path: str) -> Iterator[str]:
+    if isinstance(value, Value):
+        for name, item in given_fields(value).items():
+            item_path = f"{path}.{name}" if path else name
+            if name in NEW_FIELDS.get(type(value), ()):
+                yield item_path
+            yield from _new_fields_in_use(item, item_path)
+    elif isinstance(value, tuple):
+        for position, item in enumerate(value):
+            yield from _new_fields_in_use(item, f"{path}[{position}]")

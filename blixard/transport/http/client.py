@@ -15,7 +15,7 @@ from yarl import URL
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.legacy_json import older_form
+from blixard.model.sparse_json import without_defaults
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs, deadline_after
 from blixard.transport.http.codec import JSON, PREFIX, decode_error, decode_reply
@@ -346,7 +346,7 @@ async def _enforce_deadline(method: Method, deadline: float | None) -> AsyncIter
 
 def _encode_request(request: Value) -> bytes:
     try:
-        return older_form(msgspec.json.encode(request))
+        return msgspec.json.encode(without_defaults(request))
     except (TypeError, ValueError) as error:
         raise BlixardError(Code.INVALID_ARGUMENT, f"cannot encode the request: {error}") from error
 

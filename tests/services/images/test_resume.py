@@ -19,7 +19,7 @@ from blixard.images.importing.checksums import ImportOptions
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.security.policy import Role
-from blixard.services.pipeline import request_digest
+from blixard.services.request_digest import request_digest
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.network.web_server import (
     Request,
@@ -225,7 +225,8 @@ async def test_stored_request_digest_does_not_allow_guessing_a_password(
         ):
             call = empty._call(FETCH, r.FetchVmImageRequest(url="https://h/a", **overrides))
             first, second = (
-                request_digest(call, node.pipeline.node_ctx.secrets) for node in (empty, other)
+                request_digest(call, node.pipeline.node_ctx.secrets, node.state)
+                for node in (empty, other)
             )
             assert (first == second) == same
     finally:

@@ -35,6 +35,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
 from blixard.reconcile.vm.domain import build_domain
@@ -44,8 +45,9 @@ from blixard.schema.methods import METHODS
 from blixard.security.principal import Principal
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.call import Call
-from blixard.services.pipeline import request_digest
 from blixard.services.registry import validate_request
+from blixard.services.request_digest import request_digest
+from blixard.state.cluster import ClusterState
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.http.codec import decode_error, decode_request, encode_error
 from blixard.transport.quic import framing
@@ -106,7 +108,9 @@ def body(rng: random.Random) -> bool:
     if not _validate(row.request, value):
         return False
     if not request_digest(
-        Call(method=row, request=value, principal=_CALLER, transport="http"), _SECRETS
+        Call(method=row, request=value, principal=_CALLER, transport="http"),
+        _SECRETS,
+        ClusterState(level=FEATURE_LEVEL),
     ):
         raise Finding(f"no digest of {value!r:.500}")
     again = decode_request(row.request, msgspec.json.encode(value))
