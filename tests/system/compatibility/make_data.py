@@ -1,168 +1,156 @@
-"""Creates the data archive of a released version: the files that a stopped node leaves.
+"""Creates the data archives of the last release: the files that a stopped node leaves.
 
-    python -m tests.system.compatibility.make_data 0.13.0
+    python -m tests.system.compatibility.make_data raft
+    python -m tests.system.compatibility.make_data etcd
 
-Needs a checkout whose history has that version. The archive also contains the API's replies.
+Needs a checkout whose history has that release. An archive also contains the API's replies, and
+the archive for etcd contains a snapshot of etcd.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
+import socket
 import subprocess
 import sys
 import tarfile
 import tempfile
+from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 
 from blixard.client.blocking import Client
 from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.daemons import Cluster
-from tests.support.programs.daemon import ANY_PORT, DaemonProcess, scratch_directory
+from tests.support.clusters.etcd import Etcd, etcd
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.released_versions import extract_version
 from tests.support.security.sign_in import redeem
-from tests.support.waiting import wait_until
+from tests.support.waiting import is_unavailable, wait_until
 from tests.system.compatibility import timeless, work_0_17
 from tests.system.compatibility.cluster_0_13 import populated_cluster
 from tests.system.compatibility.version import (
-    RELEASES,
+    ETCD_SNAPSHOT,
+    LAST_RELEASE,
     ROOT_MARK,
-    V0_5,
-    V0_10,
-    V0_16,
-    V0_17,
-    V0_18,
-    Release,
+    etcd_settings,
     rewrite_paths,
     run_workload,
-    run_workload_0_10,
     run_workload_0_13,
     run_workload_0_16,
     run_workload_0_17,
     run_workload_0_18,
+    run_workload_0_19,
 )
 
-SETTINGS = {"consensus.snapshot_every_entries": "20"}
+SETTINGS = {
+    "consensus.snapshot_every_entries": "20",
+    # The long lease keeps the VMs of n2 from failing over before a test asks for that.
+    "ha.lease_seconds": "3600",
+    **timeless.SETTINGS,
+    **work_0_17.SETTINGS,
+}
+REPLIES = {
+    "seen.json": run_workload,
+    "seen-0.13.json": run_workload_0_13,
+    "seen-0.16.json": run_workload_0_16,
+    "seen-0.17.json": run_workload_0_17,
+    "seen-0.18.json": run_workload_0_18,
+    "seen-0.19.json": run_workload_0_19,
+}
 
 
-def create_archive(release: Release) -> None:
+def create_archive(*, on_etcd: bool) -> None:
     """Populate a node, stop it, and archive its files."""
-    with tempfile.TemporaryDirectory() as name, scratch_directory() as root:
-        work = Path(name)
-        old_version = extract_version(release.commit, work / "earlier")
-        if release is V0_5:
-            daemon = _single_node(old_version, root, work)
-        elif release is V0_10:
-            daemon = asyncio.run(_replica_node(old_version, root, work))
-        else:
-            daemon = asyncio.run(_surviving_voter(release, old_version, root, work))
-        (work / "token").rename(daemon.data_dir / "token")
+    with ExitStack() as stack:
+        work = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        root = stack.enter_context(scratch_directory())
+        old_version = extract_version(LAST_RELEASE.commit, work / "earlier")
+        server = stack.enter_context(etcd(work)) if on_etcd else None
+        settings = SETTINGS | (etcd_settings(server) if server else {})
+        daemon = asyncio.run(_surviving_voter(old_version, root, settings))
+        if server:
+            _save_snapshot(server, daemon.root / ETCD_SNAPSHOT)
         rewrite_paths(daemon.data_dir, str(daemon.root), ROOT_MARK)
-        with tarfile.open(release.data, "w:xz") as packed:
-            for folder in ("data", "nas", "nas.key", "pools", "qcow2"):
-                if (daemon.root / folder).exists():
-                    packed.add(daemon.root / folder, folder, filter=_reset_owner)
-
-
-def _single_node(old_version: Path, root: Path, work: Path) -> DaemonProcess:
-    daemon = DaemonProcess(root, program=old_version, settings=SETTINGS)
-    try:
-        daemon.start()
-        run_workload(old_version, "fill", daemon.endpoint, str(work))
-        (daemon.data_dir / "seen.json").write_text(
-            run_workload(old_version, "look", daemon.endpoint)
-        )
-        daemon.stop()
-    finally:
-        daemon.close()
-    return daemon
-
-
-async def _replica_node(old_version: Path, root: Path, work: Path) -> DaemonProcess:
-    """The only voter of a cluster, with a backup store and the replica of an agent node's VM."""
-
-    def fill(voter: DaemonProcess) -> None:
-        (voter.root / "nas").mkdir()
-        (voter.root / "qcow2").mkdir()
-        run_workload(old_version, "fill", voter.endpoint, str(work))
-        run_workload_0_10(old_version, "back-up", voter.endpoint, str(voter.data_dir))
-        run_workload_0_10(old_version, "write-replica", str(voter.root / "qcow2"))
-
-    def finish(voter: DaemonProcess, agent: DaemonProcess) -> None:
-        run_workload_0_10(old_version, "replicate", voter.endpoint, str(agent.data_dir))
-        agent.kill()
-        for file, run in (("seen.json", run_workload), ("seen-backups.json", run_workload_0_10)):
-            (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
-        voter.stop()
-
-    cluster = Cluster(
-        root,
-        size=1,
-        agents=1,
-        program=old_version,
-        settings=SETTINGS | dict.fromkeys(("p2p.bind_address", "migration.bind_address"), ANY_PORT),
-        member_settings={"n1": {"backup.stores": f"nas={root}/n1/nas"}},
-        on_bootstrapped=fill,
-    )
-    async with cluster:
-        await asyncio.to_thread(finish, cluster.daemons["n1"], cluster.daemons["a1"])
-    return cluster.daemons["n1"]
+        with tarfile.open(
+            LAST_RELEASE.etcd_data if server else LAST_RELEASE.data, "w:xz"
+        ) as packed:
+            for name in ("data", "nas", "nas.key", "pools", *([ETCD_SNAPSHOT] if server else [])):
+                packed.add(daemon.root / name, name, filter=_reset_owner)
 
 
 async def _surviving_voter(
-    release: Release, old_version: Path, root: Path, work: Path
+    old_version: Path, root: Path, settings: Mapping[str, str]
 ) -> DaemonProcess:
     """The last of three voters, with pools and an encrypted store. Node n2 died with armed VMs."""
 
-    def finish(voter: DaemonProcess) -> None:
-        if release.is_at_least(V0_16):
-            run_workload_0_16(old_version, "fill", voter.endpoint, str(timeless.SECONDS))
-        if release.is_at_least(V0_17):
-            directories = str(voter.data_dir), str(root / "nas")
-            run_workload_0_17(old_version, "fill", voter.endpoint, *directories)
-        if release.is_at_least(V0_18):
-            run_workload_0_18(old_version, "fill", voter.endpoint, str(voter.data_dir))
+    def finish(cluster: Cluster) -> None:
+        voter = cluster.daemons["n1"]
+        target = voter.endpoint, str(voter.data_dir)
+        run_workload_0_16(old_version, "fill", voter.endpoint, str(timeless.SECONDS))
+        run_workload_0_17(old_version, "fill", *target, str(root / "nas"))
+        run_workload_0_18(old_version, "fill", *target)
+        run_workload_0_19(old_version, "fill", *target, str(root / "pools"))
         link = run_workload_0_13(old_version, "sign-in", voter.endpoint).strip()
         (voter.data_dir / "session").write_text(redeem(voter, link)["token"])
-        cluster.daemons["n2"].kill()
         with Client(voter.endpoint) as client:
-            for name, voters in (("n2", 2), ("n3", 1)):
-                client.set_member_role(name, MemberRole.AGENT)
-                wait_until(
-                    lambda: sum(member.votes for member in client.members().members),
-                    f"{name} has no vote",
-                    holds=lambda count, voters=voters: count == voters,
-                )
-            cluster.daemons["n3"].kill()
-            # Otherwise each test would see the nodes become unreachable, or wait for that.
-            wait_until(
-                lambda: sum(bool(node.silent_since_ms) for node in client.nodes().nodes) == 2
-            )
-        for file, run in (("seen.json", run_workload), ("seen-0.13.json", run_workload_0_13)):
+            _add_standby_address(client, cluster.daemons["n3"])
+            _lose_other_nodes(client, cluster)
+        for file, run in REPLIES.items():
             (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
-        if release.is_at_least(V0_16):
-            seen = run_workload_0_16(old_version, "look", voter.endpoint)
-            (voter.data_dir / "seen-0.16.json").write_text(seen)
-        if release.is_at_least(V0_17):
-            seen = run_workload_0_17(old_version, "look", voter.endpoint)
-            (voter.data_dir / "seen-0.17.json").write_text(seen)
-        if release.is_at_least(V0_18):
-            seen = run_workload_0_18(old_version, "look", voter.endpoint)
-            (voter.data_dir / "seen-0.18.json").write_text(seen)
         voter.stop()
         (voter.data_dir / "permits").unlink()  # a link into the run directory
-        (root / "token").rename(work / "token")
+        (root / "token").rename(voter.data_dir / "token")
         for name in ("nas", "nas.key", "pools"):
             (root / name).rename(voter.root / name)
         rewrite_paths(voter.data_dir, str(cluster.daemons["n2"].root), ROOT_MARK)
 
     timeless.backdate(old_version)
-    # The long lease keeps the VMs of n2 from failing over before a test asks for that.
-    settings = SETTINGS | timeless.SETTINGS | {"ha.lease_seconds": "3600"}
-    if release.is_at_least(V0_17):
-        settings |= work_0_17.SETTINGS
     async with populated_cluster(old_version, root, settings) as cluster:
-        await asyncio.to_thread(finish, cluster.daemons["n1"])
+        await asyncio.to_thread(finish, cluster)
     return cluster.daemons["n1"]
+
+
+def _add_standby_address(client: Client, daemon: DaemonProcess) -> None:
+    """A standby address needs a listener on all addresses, and therefore a port of its own."""
+    with socket.socket() as probe:
+        probe.bind(("", 0))
+        port = probe.getsockname()[1]
+    assert daemon.stop() == 0
+    daemon.settings |= {
+        "cluster.bind_address": f"0.0.0.0:{port}",
+        "cluster.advertise_address": f"127.19.0.3:{port}",
+        "cluster.standby_addresses": f"127.19.1.3:{port}",
+    }
+    daemon.start()
+    wait_until(
+        lambda: any(member.standby_addresses for member in client.members().members),
+        "the standby address",
+        ignore=is_unavailable,
+    )
+
+
+def _lose_other_nodes(client: Client, cluster: Cluster) -> None:
+    cluster.daemons["n2"].kill()
+    for name, voters in (("n2", 2), ("n3", 1)):
+        client.set_member_role(name, MemberRole.AGENT)
+        wait_until(
+            lambda: sum(member.votes for member in client.members().members),
+            f"{name} has no vote",
+            holds=lambda count, voters=voters: count == voters,
+        )
+    cluster.daemons["n3"].kill()
+    # Otherwise each test would see the nodes become unreachable, or wait for that.
+    wait_until(lambda: sum(bool(node.silent_since_ms) for node in client.nodes().nodes) == 2)
+
+
+def _save_snapshot(server: Etcd, path: Path) -> None:
+    """Save etcd's keys without their history, which would only enlarge the archive."""
+    (status,) = json.loads(server.ctl("endpoint", "status", "--write-out", "json"))
+    server.ctl("compact", "--physical", str(status["Status"]["header"]["revision"]))
+    server.ctl("defrag")
+    server.ctl("snapshot", "save", str(path))
 
 
 def _reset_owner(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
@@ -173,10 +161,9 @@ def _reset_owner(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
 
 
 if __name__ == "__main__":
-    by_version = {release.version: release for release in RELEASES}
-    if len(sys.argv) != 2 or sys.argv[1] not in by_version:
-        sys.exit(f"usage: python -m tests.system.compatibility.make_data {'|'.join(by_version)}")
+    if sys.argv[1:] not in (["raft"], ["etcd"]):
+        sys.exit("usage: python -m tests.system.compatibility.make_data raft|etcd")
     try:
-        create_archive(by_version[sys.argv[1]])
+        create_archive(on_etcd=sys.argv[1] == "etcd")
     except subprocess.CalledProcessError as error:
         sys.exit(f"{error}\n{error.stderr}")

@@ -25,7 +25,14 @@ from tests.system.compatibility.test_data import (
     unpack_release_data,
 )
 from tests.system.compatibility.test_released_clients import run_playbook
-from tests.system.compatibility.version import V0_18, run_with, run_workload, run_workload_0_18
+from tests.system.compatibility.version import (
+    V0_18,
+    V0_19,
+    Release,
+    run_with,
+    run_workload,
+    run_workload_0_18,
+)
 from tests.system.compatibility.work_0_18 import LOCK_OWNER, WRITTEN, describe
 
 PLAY = """
@@ -45,9 +52,10 @@ def has_old_data(disk: Path) -> bool:
     return DiskContent(disk).read(offset, len(data)) == data
 
 
-def test_old_descriptions_are_read_completely(daemons: Daemons) -> None:
+@pytest.mark.parametrize("release", [V0_18, V0_19], ids=lambda release: release.version)
+def test_old_descriptions_are_read_completely(daemons: Daemons, release: Release) -> None:
     """A node treats a description that it cannot decode as missing, and reports no error."""
-    paths = list(unpack_release_data(daemons(), V0_18).data_dir.glob("descriptions/*"))
+    paths = list(unpack_release_data(daemons(), release).data_dir.glob("descriptions/*"))
     assert {path.name.split("-")[0] for path in paths} == {"node", "old", "replica", "vm", "volume"}
     for stored in map(Path.read_bytes, paths):
         description = descriptions.decode(stored)
@@ -81,9 +89,14 @@ def test_old_trash_lock_and_former_root_disk_are_usable(daemons: Daemons) -> Non
 
 
 @pytest.mark.slow
-def test_cluster_is_rebuilt_from_old_descriptions(daemons: Daemons) -> None:
+@pytest.mark.parametrize(
+    "release",
+    [V0_18, pytest.param(V0_19, marks=pytest.mark.long)],
+    ids=lambda release: release.version,
+)
+def test_cluster_is_rebuilt_from_old_descriptions(daemons: Daemons, release: Release) -> None:
     """Only a signed description in the shared pool has the record of the VM ``ha-shared``."""
-    daemon = unpack_release_data(daemons(), V0_18)
+    daemon = unpack_release_data(daemons(), release)
     seen = json.loads((daemon.data_dir / "seen.json").read_text())
     shutil.rmtree(daemon.data_dir / "raft")
     run_recovery(daemon, "--rebuild", "--yes")

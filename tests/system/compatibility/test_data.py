@@ -16,10 +16,12 @@ from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
+from tests.support.clusters.etcd import Etcd
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.waiting import wait_until
 from tests.system.compatibility import timeless, work_0_17
 from tests.system.compatibility.version import (
+    ETCD_SNAPSHOT,
     RELEASES,
     ROOT_MARK,
     V0_5,
@@ -27,7 +29,9 @@ from tests.system.compatibility.version import (
     V0_16,
     V0_17,
     V0_18,
+    V0_19,
     Release,
+    etcd_settings,
     rewrite_paths,
     run_in_directory,
     run_workload,
@@ -48,13 +52,21 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
 
 
 def unpack_release_data(
-    daemon: DaemonProcess, release: Release, *, rebooted: bool = False
+    daemon: DaemonProcess, release: Release, *, rebooted: bool = False, server: Etcd | None = None
 ) -> DaemonProcess:
     """Give the daemon a copy of a release's data, and the settings that the data needs.
 
     :param rebooted: whether the host has booted since the release ran. A boot starts VMs.
+    :param server: selects the data of the etcd engine. This etcd gets the release's keys.
     """
-    subprocess.run(["tar", "-xJf", release.data, "-C", daemon.root], check=True)
+    archive = release.etcd_data if server else release.data
+    subprocess.run(["tar", "-xJf", archive, "-C", daemon.root], check=True)
+    if server:
+        server.ctl("endpoint", "health")  # A restore replaces the directory that etcd creates.
+        server.kill()
+        server.restore(daemon.root / ETCD_SNAPSHOT)
+        server.start()
+        daemon.settings |= etcd_settings(server)
     rewrite_paths(daemon.data_dir, ROOT_MARK, str(daemon.root))
     boot_record = daemon.data_dir / "boot.json"
     if boot_record.exists():
@@ -74,24 +86,34 @@ def unpack_release_data(
 
 
 def start_on_release_data(
-    daemon: DaemonProcess, release: Release, *, rebooted: bool = False
+    daemon: DaemonProcess, release: Release, *, rebooted: bool = False, server: Etcd | None = None
 ) -> DaemonProcess:
     """Start the daemon after `unpack_release_data`."""
-    unpack_release_data(daemon, release, rebooted=rebooted).start()
+    unpack_release_data(daemon, release, rebooted=rebooted, server=server).start()
     return daemon
 
 
 @pytest.mark.parametrize(
-    "release",
-    # The data of 0.18.0 has every kind of resource that the data of 0.16.0 and 0.17.0 has.
+    ("release", "server"),
+    # The data of 0.19.0 has every kind of resource that the data of 0.16.0 to 0.18.0 has.
     [
-        pytest.param(each, marks=pytest.mark.long if each in {V0_16, V0_17} else ())
-        for each in RELEASES
+        *(
+            pytest.param(
+                each,
+                "raft",
+                id=each.version,
+                marks=pytest.mark.long if each in {V0_16, V0_17, V0_18} else (),
+            )
+            for each in RELEASES
+        ),
+        pytest.param(V0_19, "etcd", id="0.19.0-etcd"),
     ],
-    ids=lambda release: release.version,
+    indirect=["server"],
 )
-def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Release) -> None:
-    daemon = start_on_release_data(daemons(), release)
+def test_data_of_a_release_is_complete_and_usable(
+    daemons: Daemons, release: Release, server: Etcd | None
+) -> None:
+    daemon = start_on_release_data(daemons(), release, server=server)
     before = json.loads((daemon.data_dir / "seen.json").read_text())
     after = json.loads(run_workload(ROOT, "look", daemon.endpoint))
     for replies in (before, after):  # built-in policies belong to the version, not to the data

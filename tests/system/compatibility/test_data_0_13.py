@@ -18,7 +18,7 @@ from tests.support.security.sign_in import token_client
 from tests.support.waiting import wait_until
 from tests.system.compatibility.cluster_0_13 import check_disks, ha_disks
 from tests.system.compatibility.test_data import differences, start_on_release_data
-from tests.system.compatibility.version import V0_13, V0_16, V0_17, V0_18
+from tests.system.compatibility.version import V0_13, V0_16, V0_17, V0_18, V0_19
 from tests.system.compatibility.work_0_13 import HA_VMS, describe, pool_disks
 
 pytestmark = pytest.mark.slow
@@ -26,8 +26,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(
     params=[
-        *(pytest.param(older, marks=pytest.mark.long) for older in (V0_13, V0_16, V0_17)),
-        V0_18,
+        *(pytest.param(older, marks=pytest.mark.long) for older in (V0_13, V0_16, V0_17, V0_18)),
+        V0_19,
     ],
     ids=lambda release: release.version,
 )
