@@ -15,14 +15,12 @@ from ansible.parsing.dataloader import DataLoader
 
 from ansible_collections.blixard.core.plugins.module_utils import _argspec, _http, _text, _vm
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.plugin_utils._documents import untagged
 from ansible_collections.blixard.core.plugins.plugin_utils._normalization import (
     DURATIONS,
     normalize_options,
 )
-from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import (
-    coerce_strings,
-    untagged,
-)
+from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import coerce_strings
 from blixard.cli.base import pairs, values
 from blixard.cli.base.trimming import trim_arguments
 from blixard.cli.vm import network

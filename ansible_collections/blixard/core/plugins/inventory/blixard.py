@@ -222,7 +222,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file impor
     render_templates,
 )
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import filter_warnings
-from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import untagged
+from ansible_collections.blixard.core.plugins.plugin_utils._documents import untagged
 
 NODES_GROUP = "blixard"
 VMS_GROUP = "blixard_vms"

@@ -9,16 +9,18 @@ This runs on the controller for both transports, so that both send the same text
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from datetime import datetime
 
-import yaml
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._text import string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import KINDS
+from ansible_collections.blixard.core.plugins.plugin_utils._documents import (
+    first_boot_document,
+    json_document,
+    untagged,
+)
 
-CLOUD_CONFIG = "#cloud-config\n"
 _SIZES = ("size", "host_memory", *(option for option, kind in KINDS.items() if kind == "size"))
 _AS_YAML = ("user_data", "network_config")
 _NUMBER_LISTS = ("ports", "trunk")
@@ -65,14 +67,14 @@ def _coerce_items(option, values, field):
 
 def _coerce_string(name, value, field, secret):
     """Return the value to use for a non-string given to a string option, and a warning or ''."""
-    if name in _AS_YAML and isinstance(value, Mapping):
-        return _yaml(name, untagged(value)), ""
+    if name in _AS_YAML:
+        return first_boot_document(name, value, field), ""
     if name in _NUMBER_LISTS and isinstance(value, (list, tuple)):
         return ",".join(map(str, value)), ""
     if name == "label" and isinstance(value, Mapping):
         return _label(value, field), ""
     if name == "content" and isinstance(value, (Mapping, list)):
-        return json.dumps(untagged(value), default=str), ""  # as ansible.builtin.copy does
+        return json_document(value, field), ""  # as ansible.builtin.copy does
     if isinstance(value, int) and not isinstance(value, bool):
         if name != "mac" and field.partition("[")[0] not in _IDENTIFIER_LISTS:
             return value, ""  # an integer converts to a string without loss
@@ -86,9 +88,9 @@ def _coerce_string(name, value, field, secret):
     elif isinstance(value, datetime):
         what = "a timestamp"
     elif isinstance(value, Mapping):
-        value, what = untagged(value), "a mapping"
+        value, what = untagged(value, field), "a mapping"
     elif isinstance(value, (list, tuple)):
-        value, what = untagged(value), "a list"
+        value, what = untagged(value, field), "a list"
     else:
         return value, ""
     understood = "" if secret else " and converted to the string {0!r}".format(str(value))
@@ -103,20 +105,6 @@ def _label(mapping, field):
     return "=".join(*string_map(field, mapping).items())
 
 
-def _yaml(name, value):
-    if name == "user_data" and "ignition" in value:
-        return json.dumps(value, sort_keys=True)  # Ignition reads JSON, which allows no leading comment
-    # Sort keys and never wrap lines, so that equal mappings give equal text.
-    text = yaml.safe_dump(value, allow_unicode=True, sort_keys=True, width=float("inf"))
-    return CLOUD_CONFIG + text if name == "user_data" and not _is_talos(value) else text
-
-
-def _is_talos(value):
-    """Return whether a mapping is a Talos configuration. Talos discards user-data that has cloud-init's header."""
-    is_machine_config = value.get("version") == "v1alpha1" and ("machine" in value or "cluster" in value)
-    return is_machine_config or (value.get("apiVersion") == "v1alpha1" and "kind" in value)
-
-
 def _mac(number):
     """Recover a MAC address that YAML parsed as a number. YAML reads digits with colons as base 60."""
     if len(str(number)) == 12:  # written without colons; six base 60 pairs never give 12 digits
@@ -126,17 +114,3 @@ def _mac(number):
         number, octet = divmod(number, 60)
         octets.append(octet)
     return ":".join("{0:02d}".format(octet) for octet in (number, *reversed(octets)))
-
-
-def untagged(value):
-    """Return a value without Ansible's metadata, such as its origin or vault tag."""
-    if isinstance(value, Mapping):
-        return {untagged(key): untagged(item) for key, item in value.items()}
-    if isinstance(value, (list, tuple)):
-        return [untagged(item) for item in value]
-    for kind in (bool, int, float):
-        if isinstance(value, kind):
-            return kind(value)
-    if value is None or (hasattr(value, "isoformat") and not isinstance(value, str)):
-        return value
-    return "".join(str(value))
