@@ -7,7 +7,11 @@ from functools import partial
 import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils._snapshot_retention import expired
+from blixard.client import Client
+from blixard.model.governing import Amounts, ExtraAmounts
+from blixard.model.replicated.snapshots import SNAPSHOTS_MAX
 from tests.collection.modules.conftest import SMALL, Task
+from tests.support.programs.daemon import DaemonProcess
 
 
 @pytest.mark.parametrize(
@@ -43,6 +47,46 @@ def test_old_snapshots_are_deleted_after_the_new_one_is_taken(task: Task) -> Non
     assert snapshot(snapshot="manual", keep={"last": 1})["pruned"] == ["auto-a"]
     assert snapshot(state="pruned", keep={"last": 1})["changed"]
     assert names() == ["auto-d"]
+
+
+def snapshot_names(task: Task) -> list[str]:
+    return [found["name"] for found in task("vm_info", name="a")["vms"][0]["snapshots"]]
+
+
+def test_the_oldest_expired_snapshot_makes_room_at_the_limit(task: Task) -> None:
+    task("vm", name="a", state="stopped", **SMALL)
+    snapshot = partial(task, "vm_snapshot", name="a")
+    old = [f"auto-{number}" for number in range(SNAPSHOTS_MAX - 1)]
+    for name in ("manual", *old):
+        snapshot(snapshot=name)
+
+    for keep in ({"within": "1d"}, {"last": SNAPSHOTS_MAX + 1}, {"last": 1, "prefix": "man"}):
+        refused = snapshot(snapshot="man-2", keep=keep, fails=True)
+        assert "no further deletion" in refused["msg"] and not refused["changed"]
+    assert snapshot_names(task) == ["manual", *old]
+
+    full = snapshot(snapshot="auto-x", keep={"last": len(old), "prefix": "auto-"})
+    assert full["pruned"] == old[:1]
+    nightly = partial(snapshot, snapshot="auto-y", keep={"last": 3, "prefix": "auto-"})
+    planned, done = nightly(check=True), nightly()
+    assert planned["changed"] and planned["pruned"] == done["pruned"] == old[1:-1]
+    assert planned["diff"] == done["diff"]
+    assert snapshot_names(task) == ["manual", old[-1], "auto-x", "auto-y"]
+
+
+def test_only_expired_snapshots_make_room_within_a_quota(task: Task, daemon: DaemonProcess) -> None:
+    vm = task("vm", name="a", state="started", tenant="frugal", **SMALL)["vm"]
+    snapshot = partial(task, "vm_snapshot", name="a")
+    for name in "abcd":
+        snapshot(snapshot=name)
+    with Client(daemon.endpoint) as client:
+        limits = ExtraAmounts(saved_memory_mib=3 * vm["spec"]["memory_mib"])
+        client.set_quota("frugal", Amounts(), extra_limits=limits)
+        refused = snapshot(snapshot="e", keep={"last": 3}, fails=True)
+        assert (refused["changed"], refused["pruned"]) == (True, ["a"])
+        assert snapshot(snapshot="e", keep={"last": 2})["pruned"] == ["b", "c"]
+        client.remove_quota("frugal")
+    assert snapshot_names(task) == ["d", "e"]
 
 
 @pytest.mark.parametrize(

@@ -23,17 +23,15 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         return dict(_snapshot.ensure(client, params, check_mode), pruned=[])
     last, within_ms = _rules(params)
     result = {"changed": False, "snapshot": None, "vm": None, "msg": "", "pruned": []}
-    if params["state"] == "present":
-        # If the new snapshot fails, this raises and the old ones stay.
-        result.update(_snapshot.ensure(client, params, check_mode))
     try:
+        if params["state"] == "present":
+            result.update(_take(client, params, check_mode, result))
         before, ready = _candidates(client, params, result, check_mode)
+        before = result["pruned"] + before
         now_ms = client.call(HEALTH, {})["now_ms"]  # the cluster's clock wrote the creation times
         for name in expired(ready, last, within_ms, now_ms):
             if name != params["snapshot"]:
-                _snapshot.ensure(client, dict(params, snapshot=name, state="absent", max_age=None), check_mode)
-                result["pruned"].append(name)
-                result["changed"] = True
+                _delete(client, params, name, check_mode, result)
     except ApiError as error:
         raise error.with_partial(result)
     if result["pruned"]:
@@ -42,6 +40,46 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         result["diff"] = diff(f"snapshots of vm {params['name']}", *texts)
     summary = f"{format_count(len(result['pruned']), 'old snapshot')} {'would be deleted' if check_mode else 'deleted'}"
     return dict(result, msg="; ".join(filter(None, (result["msg"], summary))))
+
+
+def _take(client: Client, params: dict, check_mode: bool, result: dict) -> dict:
+    """Take the new snapshot. Old snapshots are deleted first only while a limit prevents the new one."""
+    while True:
+        try:
+            return _snapshot.ensure(client, params, check_mode)
+        except ApiError as error:
+            if error.code != "resource_exhausted" or error.retry_after:  # A rate limit ends by itself.
+                raise
+            name = _dispensable(client, params, is_at_count_limit=error.field == "snapshot")
+            if name is None:
+                error.message += ". The rules of keep allow no further deletion before the new snapshot exists"
+                raise
+        if check_mode:
+            return {"changed": True, "msg": f"snapshot {params['snapshot']} of {params['name']} would be taken"}
+        _delete(client, params, name, check_mode, result)
+
+
+def _dispensable(client: Client, params: dict, is_at_count_limit: bool) -> str | None:
+    """Return the oldest snapshot that may be deleted before the new one exists. The newest always stays."""
+    last, within_ms = _rules(params)
+    ready = _covered(client.call(_snapshot.LIST, {"name": params["name"]})["snapshots"], params)
+    # At the limit on their number, one deletion surely makes room, so the new snapshot already counts as kept.
+    if is_at_count_limit and params["snapshot"].startswith(params["keep"]["prefix"] or ""):
+        last -= 1
+    return next(iter(expired(ready, max(last, 1), within_ms, client.call(HEALTH, {})["now_ms"])), None)
+
+
+def _delete(client: Client, params: dict, name: str, check_mode: bool, result: dict) -> None:
+    _snapshot.ensure(client, dict(params, snapshot=name, state="absent", max_age=None), check_mode)
+    result["pruned"].append(name)
+    result["changed"] = True
+
+
+def _covered(listed: list[dict], params: dict) -> list[dict]:
+    """Return the complete snapshots that the rules cover, oldest first."""
+    prefix = params["keep"]["prefix"] or ""
+    # The API lists snapshots in the order of their creation, which holds even if a clock was set back.
+    return [found for found in listed if found["state"] == "ready" and found["name"].startswith(prefix)]
 
 
 def expired(snapshots: list[dict], last: int, within_ms: int, now_ms: int) -> list[str]:
@@ -80,11 +118,9 @@ def _candidates(client: Client, params: dict, result: dict, check_mode: bool) ->
             raise
         result["warnings"] = error.check_mode_result(params["name"])["warnings"]
         listed = []
-    prefix = params["keep"]["prefix"] or ""
-    # The API lists snapshots in the order of their creation, which holds even if a clock was set back.
-    ready = [found for found in listed if found["state"] == "ready" and found["name"].startswith(prefix)]
+    ready = _covered(listed, params)
     new = params["snapshot"] if result["changed"] else None
     before = [found["name"] for found in ready if found["name"] != new]
-    if new and check_mode and new.startswith(prefix):
+    if new and check_mode and new.startswith(params["keep"]["prefix"] or ""):
         ready.append({"name": new, "created_at_ms": float("inf")})
     return before, ready

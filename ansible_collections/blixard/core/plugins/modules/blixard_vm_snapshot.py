@@ -50,6 +50,8 @@ options:
       - Retention rules. A snapshot is deleted unless at least one rule keeps it. Set O(keep.last), O(keep.within) or both.
       - With O(state=present), the rules are applied after the new snapshot is complete. The snapshot named by
         O(snapshot) is never deleted.
+      - If the limit on a VM's snapshots or a quota prevents the new snapshot, the oldest snapshots that the rules do not
+        keep are deleted first, until it fits. The newest snapshot stays until the new one is complete.
       - Snapshots that have failed or are still being taken are neither counted nor deleted. Requires O(wait=true).
     type: dict
     version_added: "0.11.0"
