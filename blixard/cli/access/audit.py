@@ -95,7 +95,7 @@ async def list_(
     names = [f"{event.chain}/{event.sequence}" for event in events]
     session.show_list(events, names, lambda: event_table(events))
     if unread := [event.resource.removeprefix("node/") for event in events if not event.chain]:
-        session.print_note(
+        session.print_warning(
             f"no response from {', '.join(unread)}: calls that were denied there are not listed"
         )
 

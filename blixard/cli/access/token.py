@@ -127,7 +127,7 @@ async def revoke(
 def warn_if_no_expiry(session: Session, ttl: int | None) -> None:
     """Warn that ``--ttl 0`` means no expiry, not immediate expiry."""
     if ttl == 0:
-        session.print_note(
+        session.print_warning(
             "blixard: warning: --ttl 0 is the same as no --ttl: the credential stays valid "
             "until it is revoked"
         )

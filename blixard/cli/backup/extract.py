@@ -80,7 +80,7 @@ async def extract(
         listing = listing._replace(backups=await with_verdicts(stores, listing.backups, store=""))
         if target is None:
             for label, problem in listing.unreadable.items():
-                session.print_note(f"backup {label.id} of {label.name} is damaged: {problem}")
+                session.print_warning(f"backup {label.id} of {label.name} is damaged: {problem}")
             found = listing.backups
             session.show_list(found, [each.id for each in found], lambda: backup_table(found))
             return

@@ -18,7 +18,7 @@ async def show_jobs(session: Session, name: str, *, store: str, node: str, tenan
     session.show_list(jobs, [job.backup for job in jobs], lambda: table(_HEADERS, map(_row, jobs)))
     if reply.unreachable_nodes:
         nodes = ", ".join(reply.unreachable_nodes)
-        session.print_note(f"no response from {nodes}: jobs that run there are not listed")
+        session.print_warning(f"no response from {nodes}: jobs that run there are not listed")
 
 
 def _row(job: BackupJob) -> tuple[str, ...]:

@@ -23,7 +23,7 @@ CREDENTIAL_HELP = (
 )
 CA_FILE_HELP = "CA certificate of the cluster (PEM)."
 OUTPUT_HELP = "Output format. Default: table."
-QUIET_HELP = "Hide status messages. In lists, print only the names."
+QUIET_HELP = "Hide status messages, but not warnings. In lists, print only the names."
 
 
 def _show_version(requested: bool) -> None:

@@ -139,7 +139,7 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
                 run_command(settings, definition.resolve_arguments, {"arguments": resolved})
             confirm(_format_prompt(definition.prompt, resolved), yes=False)
             arguments = {name: resolved[name] for name in arguments}
-    for warning in () if settings.quiet else pairs.warnings(given):
+    for warning in pairs.warnings(given):
         sys.stderr.write(f"blixard: warning: {warning}\n")
     run_command(settings, body, arguments)
 

@@ -44,7 +44,7 @@ class Session:
             self.settings,
             attempts=3,  # a user is waiting, so retry for half a second at most
             # The cache prints a warning once, although a dry run and the real call both return it.
-            on_warning=cache(lambda text: self.print_note(f"blixard: warning: {text}")),
+            on_warning=cache(lambda text: self.print_warning(f"blixard: warning: {text}")),
         )
 
     @property
@@ -61,6 +61,10 @@ class Session:
         """Print a line to standard error, unless --quiet is given."""
         if not self.settings.quiet:
             sys.stderr.write(f"{line}\n")
+
+    def print_warning(self, line: str) -> None:
+        """Print a line about a risk or a partial result to standard error, even with --quiet."""
+        sys.stderr.write(f"{line}\n")
 
     def show(self, value: object, text: Callable[[], str]) -> None:
         """Print `value` as JSON or YAML, or print the result of `text`."""

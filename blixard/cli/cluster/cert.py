@@ -90,7 +90,7 @@ async def _show_all(session: Session) -> None:
     session.show_list(replies, [reply.name for reply in replies], lambda: _table(replies))
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, BlixardError):
-            session.print_note(f"{name} did not respond: {answer.message}")
+            session.print_warning(f"{name} did not respond: {answer.message}")
     if len(replies) < len(names):
         raise typer.Exit(FAILED)
 

@@ -90,7 +90,7 @@ async def report_existing_disks(session: Session, pool: str, nodes: list[str]) -
     await asyncio.gather(*map(ask, nodes))
     if found:
         size = format_bytes(sum(entry.size_bytes for entry in found.values()))
-        session.print_note(
+        session.print_warning(
             f"warning: the path already has disks of another pool ({len(found)}, {size}): see "
             f"'blixard pool import {pool} --dry-run' and 'blixard unused list --pool {pool}'"
         )

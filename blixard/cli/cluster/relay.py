@@ -83,7 +83,7 @@ async def run(
     if check:
         warnings = [warning] if (warning := relay.check_expiry(datetime.now(UTC))) else []
         if warning:
-            session.print_note(f"blixard: warning: {warning}")
+            session.print_warning(f"blixard: warning: {warning}")
         session.show_result({"valid": True, "warnings": warnings}, "the configuration is valid")
         return
     logging.configure(relay.config.log_level, relay.config.log_format)

@@ -58,7 +58,7 @@ async def support(
     finally:
         target.discard()
     for warning in archive.warnings():
-        session.print_note(f"warning: {warning}")
+        session.print_warning(f"warning: {warning}")
     hosts = ", ".join(sorted(archive.nodes)) or "this host"
     session.show_result(
         {"file": str(path), **archive.summary()}, f"the diagnostics of {hosts} are saved to {path}"

@@ -85,7 +85,7 @@ async def _entries(session: Session, node: str) -> Sequence[TrashEntry]:
         except BlixardError as error:
             if error.code is Code.PERMISSION_DENIED:
                 raise
-            session.print_note(f"the trash of {name} is omitted: {error.message}")
+            session.print_warning(f"the trash of {name} is omitted: {error.message}")
             return ()
 
     names = [known.name for known in (await session.client.nodes()).nodes]

@@ -121,7 +121,7 @@ async def list_entries(session: Session, node: str, pool: str) -> list[UnusedDat
         except BlixardError as error:
             if error.code is Code.PERMISSION_DENIED or error.field == "pool":
                 raise
-            session.print_note(f"the data of {name} is omitted: {error.message}")
+            session.print_warning(f"the data of {name} is omitted: {error.message}")
             return ()
 
     names = [known.name for known in (await session.client.nodes()).nodes]

@@ -95,7 +95,7 @@ async def exec_(
     if not session.is_text_output:
         session.show(result, str)
     if result.truncated:
-        session.print_note(
+        session.print_warning(
             f"the program in {name} was killed because its output exceeded the limit"
         )
     elif not result.exited:
@@ -197,7 +197,7 @@ async def cp(
                 guest_source.name, guest_source.path, local, overwrite=True, progress=report
             )
     if not reply.verified:
-        session.print_note(
+        session.print_warning(
             f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest"
         )
     size = format_bytes(reply.size_bytes)
@@ -245,11 +245,11 @@ def _target_name(path: str) -> str:
 
 def _show_copy_result(session: Session, copy: DirectoryCopy, source: str, target: str) -> None:
     for why in copy.left_out[:_MAX_SKIPPED_SHOWN]:
-        session.print_note(f"skipped: {why}")
+        session.print_warning(f"skipped: {why}")
     if (more := len(copy.left_out) - _MAX_SKIPPED_SHOWN) > 0:
-        session.print_note(f"skipped: {more} more; use -o json to list them")
+        session.print_warning(f"skipped: {more} more; use -o json to list them")
     if not copy.verified:
-        session.print_note(
+        session.print_warning(
             f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest"
         )
     files = f"{copy.files} file{'' if copy.files == 1 else 's'}"

@@ -363,7 +363,7 @@ def _format_transfer(transfer: ImageTransfer) -> str:
 
 def _warn_unreachable(session: Session, unreachable: tuple[str, ...]) -> None:
     if unreachable:
-        session.print_note(
+        session.print_warning(
             f"no response from {', '.join(unreachable)}: transfers to these nodes may be missing"
         )
 

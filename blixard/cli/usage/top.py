@@ -51,7 +51,7 @@ async def top(
     else:
         session.show(reply, lambda: format_usage(reply))
     if reply.missing_nodes:
-        session.print_note(
+        session.print_warning(
             f"blixard: warning: no usage from {', '.join(reply.missing_nodes)}: a node reports "
             "none while it is unreachable or runs a version before 0.12.0"
         )

@@ -122,7 +122,7 @@ async def create(
             param_hint="--image",
         )
     if ssh_key and not nic:
-        session.print_note(
+        session.print_warning(
             f"blixard: warning: SSH cannot reach {name} on the default network, user: use "
             "--nic network=nat, or a bridge from 'blixard network list'"
         )

@@ -54,7 +54,7 @@ async def retention(
     client = session.client
     reply = await (client.vm_retention() if keep is None else client.set_vm_retention(keep))
     for warning in short_retention_warnings(keep or 0):
-        session.print_note(f"blixard: warning: {warning}")
+        session.print_warning(f"blixard: warning: {warning}")
     fate = f"retained for {roughly(reply.seconds)}" if reply.seconds else "not retained"
     session.show(reply, lambda: f"deleted VMs are {fate}\n")
 
@@ -130,7 +130,9 @@ async def purge(session: Session, name: Name, uuid: Uuid = "", if_tenant: IfTena
     with suppress(BlixardError):  # The purge has succeeded, even if a policy forbids this list.
         disks = await session.client.old_disks(name)
         if ids := ", ".join(disk.id for disk in disks if not disk.vm_name):
-            session.print_note(f"old disks remain ({ids}): see 'blixard vm old-disk list {name}'")
+            session.print_warning(
+                f"old disks remain ({ids}): see 'blixard vm old-disk list {name}'"
+            )
 
 
 def _table(vms: Sequence[DeletedVm]) -> str:
