@@ -19,6 +19,8 @@ from blixard.config.settings import Settings
 from blixard.model.syntax import parse
 
 _SHOWN_CHARACTERS = 80
+# A rejected URL may lack its scheme, and its password may contain any character.
+_URL_PASSWORD = re.compile(r"(://[^:/]*:|\A(?!.*://)[^:/]*:).*(?=@)", re.DOTALL)
 
 
 class Kind(StrEnum):
@@ -121,7 +123,7 @@ TABLES = frozenset(key.path[:end] for key in KEYS.values() for end in range(1, l
 def validation_error(key: Key, value: object) -> str | None:
     """Return an error message that describes the valid values, or None if the value is valid."""
     if key.kind is Kind.NETWORKS:
-        return networks.validation_error(value)
+        return networks.validation_error(without_passwords(value))
     if _is_valid(key, value):
         return None
     suggestion = suggest(value, key.choices) if isinstance(value, str) else None
@@ -208,9 +210,18 @@ def dotted_key(path: Iterable[str]) -> str:
 
 
 def format_value(value: object) -> str:
-    """Format a value as TOML on one line, truncated to a readable length."""
-    text = to_toml(value)
+    """Format a value as TOML on one line, without passwords, truncated to a readable length."""
+    text = to_toml(without_passwords(value))
     return text if len(text) <= _SHOWN_CHARACTERS else text[:_SHOWN_CHARACTERS] + "…"
+
+
+def without_passwords(value: object) -> object:
+    """Return a value in which the password of each URL is masked."""
+    if isinstance(value, dict):
+        return {without_passwords(name): without_passwords(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [without_passwords(item) for item in value]
+    return _URL_PASSWORD.sub(r"\1[redacted]", value) if isinstance(value, str) else value
 
 
 def to_toml(value: object) -> str:

@@ -13,10 +13,12 @@ from blixard.config.keys import (
     TABLES,
     Kind,
     dotted_key,
+    format_value,
     parse_text,
     suggest,
     unknown_key_message,
     validation_error,
+    without_passwords,
 )
 from blixard.config.normalize import normalize_value
 from blixard.config.text_files import TooLarge, read_text
@@ -70,7 +72,10 @@ class Layer:
             value = normalize_value(key, value)
             problem = validation_error(key, value)
         except SpellingError as error:
-            problem = f"expected {key.expected}: {error}"
+            # The parser's message quotes the value.
+            is_secret = without_passwords(value) != value
+            detail = f", got {format_value(value)}" if is_secret else f": {error}"
+            problem = f"expected {key.expected}{detail}"
         if problem is None:
             self.values[name] = Setting(value, source)
         else:

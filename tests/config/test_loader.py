@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.config.keys import KEYS, to_toml
 from blixard.config.loader import ConfigError, LoadedSettings, load
 from blixard.model.errors import Code
 
@@ -528,3 +529,23 @@ def test_standby_addresses_must_be_usable(changes: dict[str, str], message: str)
     assert load_settings(flags=flags).settings.cluster.standby_addresses == ("198.51.100.1:7002",)
     (problem,) = problems(flags=flags | changes)
     assert message in problem
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "http://svc:hunter2@proxy:3128",
+        "svc:hunter2@proxy:3128",
+        "http://me@corp:a/b#c hunter2@@[fd00::1",
+        "https://svc:hunter2@fd00::1:2379",
+        f"debian:13 https://svc:{'hunter2' * 20}@mirror/a.img",
+    ],
+)
+def test_no_rejected_setting_shows_a_password(tmp_path: Path, url: str) -> None:
+    file, shown = tmp_path / "blixard.toml", []
+    for value in (url, [url], {"a": url}, {url: "a"}, {"a": {"bridge": url}}):
+        file.write_text("".join(f"{name} = {to_toml(value)}\n" for name in KEYS))
+        shown += problems(file)
+    shown += problems(flags=dict.fromkeys(KEYS, url))
+    assert not [problem for problem in shown if "hunter2" in problem]
+    assert [problem for problem in shown if "images.proxy" in problem and ":[redacted]@" in problem]
