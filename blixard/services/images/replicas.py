@@ -20,7 +20,8 @@ from blixard.services.base.node_context import NodeContext, PeerCaller
 from blixard.services.images.distribution import require_image
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
-from blixard.state.images.replicas import image_users_on
+from blixard.state.images.replicas import drop_blocker, image_users_on
+from blixard.state.images.sources import source_nodes
 
 
 async def list_vm_image_copies(
@@ -115,4 +116,9 @@ def _retention_reason(state: ClusterState, node: str, records: list[ImageRecord]
     if (vm := image_users_on(state, node).get(sha256)) is not None:
         return f"{describe_vm(state, vm)} needs the image"
     demand = explicit_demand(records, state.nodes[node]) if node in state.nodes else None
-    return predict_images(state, node).get(sha256, "") if demand is None else demand[1]
+    if demand is not None:
+        return demand[1]
+    sources = source_nodes(records)
+    if drop_blocker(state, sha256, node, sources):
+        return "too few other replicas" if sources - {node} else "the only replica"
+    return predict_images(state, node).get(sha256, "")

@@ -105,11 +105,28 @@ async def test_replicas_of_a_node_are_listed_with_their_reason(
     reply = await call_image(node, "ListVmImageCopies")
     assert (reply.node, reply.used_bytes > 0, reply.free_bytes > 0) == ("n1", True, True)
     reasons = {copy.images: copy.reason for copy in reply.copies}
-    assert reasons == {("tiny:1", "tiny:again"): "VM web1 needs the image", ("spare:1",): ""}
+    assert reasons == {
+        ("tiny:1", "tiny:again"): "VM web1 needs the image",
+        ("spare:1",): "the only replica",
+    }
     (replica,) = (await call_image(node, "ListVmImageCopies", sha256=SHA)).copies
     assert (replica.sha256, replica.damaged) == (SHA, False)
     assert (await refused(node, "ListVmImageCopies", node="n9")).code is Code.NOT_FOUND
     assert (await refused(node, "ListVmImageCopies", node="n2")).code is Code.UNAVAILABLE
+
+
+async def test_replica_is_listed_as_evictable_only_if_it_can_be_dropped(
+    node: InProcessNode, nodes: dict[str, ImageNode]
+) -> None:
+    async def reason() -> str:
+        (replica,) = (await call_image(node, "ListVmImageCopies", sha256=SHA)).copies
+        return replica.reason
+
+    assert await reason() == "the only replica"
+    await nodes["n2"].replicas.fetch_and_record(SHA, Priority.REPLICA)
+    assert await reason() == ""
+    await call_image(node, "SetImageRules", rules=ImageRules(replicas=2), update_mask=("replicas",))
+    assert await reason() == "too few other replicas"
 
 
 async def test_replica_can_be_dropped_only_if_another_exists(
