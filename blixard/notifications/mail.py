@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import socket
 import ssl
 from email.message import EmailMessage
 from email.utils import formatdate
@@ -14,6 +16,9 @@ from blixard.notifications.errors import DeliveryError, RejectedError, describe_
 from blixard.notifications.message import Message, one_line, plain_text, title
 
 _REPLY_LENGTH_MAX = 200
+_FULL_NAME = re.compile(
+    r"(?!localhost\d*\.)(?:[a-z0-9-]+\.)+[a-z][a-z0-9-]*", re.IGNORECASE | re.ASCII
+)
 
 
 def compose(spec: NotificationTargetSpec, message: Message) -> EmailMessage:
@@ -30,6 +35,13 @@ def compose(spec: NotificationTargetSpec, message: Message) -> EmailMessage:
     return mail
 
 
+def ehlo_name(host_name: str, address: str) -> str:
+    """Return the host's full name, or else its address literal, as RFC 5321, 4.1.4 requires."""
+    if _FULL_NAME.fullmatch(host_name):
+        return host_name
+    return f"[IPv6:{address.partition('%')[0]}]" if ":" in address else f"[{address}]"
+
+
 async def send_mail(
     spec: NotificationTargetSpec, password: str, message: Message, tls: ssl.SSLContext
 ) -> str:
@@ -37,19 +49,25 @@ async def send_mail(
 
     :raises DeliveryError: if no recipient gets the message.
     """
+    host_name = await asyncio.to_thread(socket.getfqdn)
+    client = aiosmtplib.SMTP(
+        hostname=spec.smtp_host,
+        port=spec.smtp_port or SMTP_PORTS[spec.smtp_security],
+        local_hostname="localhost",  # replaced before EHLO, when the local address is known
+        use_tls=spec.smtp_security is SmtpSecurity.TLS,
+        start_tls=False,
+        tls_context=tls,
+    )
     try:
-        refused, _ = await aiosmtplib.send(
-            compose(spec, message),
-            sender=spec.sender,
-            recipients=spec.recipients,
-            hostname=spec.smtp_host,
-            port=spec.smtp_port or SMTP_PORTS[spec.smtp_security],
-            username=spec.username or None,
-            password=password or None,
-            use_tls=spec.smtp_security is SmtpSecurity.TLS,
-            start_tls=spec.smtp_security is SmtpSecurity.STARTTLS,
-            tls_context=tls,
-        )
+        async with client:
+            client.local_hostname = ehlo_name(host_name, client.get_transport_info("sockname")[0])
+            if spec.smtp_security is SmtpSecurity.STARTTLS:
+                await client.starttls()
+            if spec.username:
+                await client.login(spec.username, password)
+            refused, _ = await client.send_message(
+                compose(spec, message), sender=spec.sender, recipients=spec.recipients
+            )
     except (aiosmtplib.SMTPException, OSError) as error:
         kind = RejectedError if _is_rejection(error) else DeliveryError
         raise kind(_describe(error, password)) from None

@@ -56,6 +56,7 @@ class MailServer:
         self, security: SmtpSecurity = SmtpSecurity.NONE, tls: ssl.SSLContext | None = None
     ) -> None:
         self.messages: list[EmailMessage] = []
+        self.client_names: list[str | None] = []
         self.refusal = ""
         self.size_max = 1 << 20
         self._security, self._needs_login = security, tls is not None
@@ -111,6 +112,7 @@ class MailServer:
             return self.refusal
         if len(envelope.content) > self.size_max:
             return "552 message too large"
+        self.client_names.append(session.host_name)
         self.messages.append(
             email.message_from_bytes(envelope.content, policy=email.policy.default)
         )
