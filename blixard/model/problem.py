@@ -47,6 +47,7 @@ class ProblemKind(StrEnum):
 
     NO_QUORUM = "no_quorum"
     STATE_DIVERGED = "state_diverged"
+    POLICY_UNUSABLE = "policy_unusable"
     NODE_UNREACHABLE = "node_unreachable"
     LINK_DOWN = "link_down"
     LINK_DROPS_LARGE_PACKETS = "link_drops_large_packets"

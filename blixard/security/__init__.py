@@ -3,7 +3,7 @@
 Start with `blixard.security.identity` (authentication) and `blixard.security.policy` (roles and
 permissions). `blixard.security.pki` manages the node's certificate, `blixard.security.secretbox`
 encrypts secrets in the cluster state, and `blixard.security.sandbox` confines programs that parse
-untrusted disk images.
+untrusted disk images or policies.
 
 The service layer uses this package as follows for a call with an API token:
 

@@ -8,7 +8,8 @@ from typing import NamedTuple
 
 from blixard.model.syntax.text_files import lookalike, place
 
-_TOKEN = re.compile(r'//[^\n\r]*|(?P<token>"(?:\\.|[^"\\])*"|\w+|::|[=!<>]=|&&|\|\||\S)')
+# With a required closing quote, an unterminated string would take quadratic time.
+_TOKEN = re.compile(r'//[^\n\r]*|(?P<token>"(?:\\.|[^"\\])*"?|\w+|::|[=!<>]=|&&|\|\||\S)')
 _QUOTED_FRAGMENT = re.compile(r"`(?P<quoted>[^`]+)`|: (?P<last>\w+)$")
 _POLICY_PREFIX = re.compile(r"^for policy `policy\d+`, ")
 _ENTITY_TYPE_SUFFIX = re.compile(r" on entity type `\w+`")
@@ -26,7 +27,7 @@ class PolicyText:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._tokens = [
+        self.tokens = [
             _Token(match["token"], match.start("token"), match.end("token"))
             for match in _TOKEN.finditer(text)
             if match["token"]
@@ -38,12 +39,26 @@ class PolicyText:
         The search covers the given policy, or the complete text. If `fragment` is not found, the
         result is the start of the searched range.
         """
-        tokens = self._tokens if policy is None else self._policy_tokens(policy)
+        tokens = self.tokens if policy is None else self._policy_tokens(policy)
         wanted = [match["token"] for match in _TOKEN.finditer(fragment) if match["token"]]
         for index in range(len(tokens)):
             if wanted and [token.text for token in tokens[index : index + len(wanted)]] == wanted:
-                return self._format_position(tokens[index].begin)
-        return self._format_position(tokens[0].begin if tokens else 0)
+                return self.format_position(tokens[index].begin)
+        return self.format_position(tokens[0].begin if tokens else 0)
+
+    def without_conditions(self) -> str:
+        """Return the policies of a valid text without their ``when`` and ``unless`` clauses."""
+        kept: list[str] = []
+        is_in_conditions = False
+        for token in self.tokens:
+            if token.text == ";":
+                is_in_conditions = False
+            elif token.text == "{" and not is_in_conditions:
+                is_in_conditions = True
+                kept.pop()  # the clause's keyword
+            if not is_in_conditions:
+                kept.append(token.text)
+        return " ".join(kept)
 
     def describe_syntax_error(self, error: str, parse_error: Callable[[str], str]) -> str:
         """Describe a syntax error, including its position.
@@ -52,28 +67,26 @@ class PolicyText:
         :param parse_error: returns Cedar's message for a prefix of the text, or '' if the prefix
             parses.
         """
-        if error == UNEXPECTED_END or not self._tokens:
-            return f"{self._format_position(len(self._text.rstrip()))}: {error}"
+        if error == UNEXPECTED_END or not self.tokens:
+            return f"{self.format_position(len(self._text.rstrip()))}: {error}"
         # Bisect for the first token that makes the text invalid rather than just incomplete.
-        low, high = 0, len(self._tokens) - 1
+        low, high = 0, len(self.tokens) - 1
         while low < high:
             middle = (low + high) // 2
-            if parse_error(self._text[: self._tokens[middle].end]) in {"", UNEXPECTED_END}:
+            if parse_error(self._text[: self.tokens[middle].end]) in {"", UNEXPECTED_END}:
                 low = middle + 1
             else:
                 high = middle
-        before = self._tokens[low - 2] if low > 1 else None
-        if before and self._tokens[low - 1].text in {"permit", "forbid"} and before.text != ";":
-            return (
-                f"{self._format_position(before.end)}: missing semicolon at the end of the policy"
-            )
+        before = self.tokens[low - 2] if low > 1 else None
+        if before and self.tokens[low - 1].text in {"permit", "forbid"} and before.text != ";":
+            return f"{self.format_position(before.end)}: missing semicolon at the end of the policy"
         fragment = _quoted_fragment(error)
-        if fragment and fragment != self._tokens[low].text:
-            policy = sum(token.text == ";" for token in self._tokens[:low])
+        if fragment and fragment != self.tokens[low].text:
+            policy = sum(token.text == ";" for token in self.tokens[:low])
             return f"{self.locate(fragment, policy)}: {error}"
-        if description := lookalike(self._tokens[low].text):
+        if description := lookalike(self.tokens[low].text):
             error = f"this is {description}"
-        return f"{self._format_position(self._tokens[low].begin)}: {error}"
+        return f"{self.format_position(self.tokens[low].begin)}: {error}"
 
     def describe_validation_errors(self, errors: Iterable[tuple[str, str]]) -> list[str]:
         """Return validation errors with positions.
@@ -100,11 +113,12 @@ class PolicyText:
         ]
 
     def _policy_tokens(self, number: int) -> list[_Token]:
-        ends = [index + 1 for index, token in enumerate(self._tokens) if token.text == ";"]
+        ends = [index + 1 for index, token in enumerate(self.tokens) if token.text == ";"]
         begin = ends[number - 1] if 0 < number <= len(ends) else 0
-        return self._tokens[begin : ends[number] if number < len(ends) else None]
+        return self.tokens[begin : ends[number] if number < len(ends) else None]
 
-    def _format_position(self, offset: int) -> str:
+    def format_position(self, offset: int) -> str:
+        """Return the line and column of a character."""
         return "line {}, column {}".format(*place(self._text, offset))
 
 

@@ -10,7 +10,6 @@ import pytest
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import PolicyRecord
-from blixard.model.replicated.commands import POLICY_WORDS_LEVEL, TEAMS_LEVEL, TENANTS_LEVEL
 from blixard.schema.methods import METHODS
 from blixard.security import cedar, policy
 from blixard.security.cedar import DEFAULT_SET, PolicySet
@@ -143,9 +142,13 @@ def test_condition_that_can_never_match_causes_a_warning(condition: str, expecte
 
 
 def test_unparsable_stored_policy_blocks_authorization() -> None:
-    with pytest.raises(BlixardError, match="cannot parse policy night") as caught:
-        custom_policies("permit (principal")
+    permit = PolicyRecord(name="all", text="permit (principal, action, resource);")
+    compiled = PolicySet([permit, PolicyRecord(name="night", text="forbid (principal")])
+    with pytest.raises(BlixardError, match="policy night cannot be compiled") as caught:
+        compiled.decide(caller(Role.ADMIN), "read", "read", VM)
     assert caught.value.code is Code.FAILED_PRECONDITION
+    with pytest.raises(BlixardError, match="policy night cannot be compiled"):
+        compiled.may_permit("read", "read")
 
 
 def test_policy_that_fails_to_evaluate_denies() -> None:
@@ -168,17 +171,6 @@ def test_policy_context_has_the_hour_and_weekday_in_utc() -> None:
             for entry in (night, sunday)
         ]
         assert decided == [at_night, on_sunday]
-
-
-def test_policy_attributes_determine_the_required_feature_level() -> None:
-    for condition, level in (
-        ('resource.tenant == "acme"', TENANTS_LEVEL),
-        ('resource.labels.contains("a=b")', POLICY_WORDS_LEVEL),
-        ('resource.node == "n1"', POLICY_WORDS_LEVEL),
-        ("context.hour > 1", POLICY_WORDS_LEVEL),
-        ("principal.delegated", TEAMS_LEVEL),
-    ):
-        assert cedar.required_level(f"{FORBID} when {{ {condition} }};", ACTIONS) == level
 
 
 def test_documentation_examples_are_valid() -> None:

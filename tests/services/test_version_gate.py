@@ -13,12 +13,14 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import FEATURE_LEVEL, OLDEST_SERVED_LEVEL
 from blixard.model.replicated.records import NodeRecord
+from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.sparse_json import without_defaults
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.schema.methods import BY_KEY, METHODS
 from blixard.services.validation import version_gate
 from blixard.services.validation.version_gate import check_new_features
 from blixard.state.cluster import ClusterState
+from tests.security.policy_texts import forbid_when, names
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.samples import sample
 
@@ -48,6 +50,15 @@ def test_a_new_field_is_refused_until_the_upgrade_is_finished(
         "spec.nics[1].mac",
     )
     check_new_features(replace(UPGRADING, level=FEATURE_LEVEL), CREATE, request)
+
+
+def test_a_policy_that_would_disable_the_last_release_waits_for_the_upgrade() -> None:
+    method = BY_KEY["PolicyService/SetPolicy"]
+    short, long = (SetPolicyRequest(name="a", text=forbid_when(names(n))) for n in (58, 60))
+    check_new_features(UPGRADING, method, short)
+    with pytest.raises(BlixardError, match=r"a condition of this length .* upgrade n2 first$"):
+        check_new_features(UPGRADING, method, long)
+    check_new_features(replace(UPGRADING, level=FEATURE_LEVEL), method, long)
 
 
 async def test_the_pipeline_refuses_a_new_method(

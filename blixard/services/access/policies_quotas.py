@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.pacing import compute
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import (
@@ -23,11 +22,12 @@ from blixard.model.requests import policies as r
 from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
+from blixard.security.cedar_check import check_policy
+from blixard.security.cedar_validator import Verdict
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.revisions import content_revision, quota_revision
 from blixard.state.access import extra_quotas, quotas
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 
 _METHOD_PERMISSIONS = {method.key: method.permission for method in METHODS}
 
@@ -49,13 +49,10 @@ class PolicyService:
 
     async def set_policy(self, ctx: CallContext, request: r.SetPolicyRequest) -> r.PolicyReply:
         """Validate and store a policy. Storing the same text again changes nothing."""
-        await in_thread(lambda: cedar.check(request.text, _METHOD_PERMISSIONS))
-        level = await in_thread(lambda: cedar.required_level(request.text, _METHOD_PERMISSIONS))
+        verdict = await _validate_policy(ctx, request.text)
         record = PolicyRecord(name=request.name, text=request.text)
 
         def decide(state: ClusterState) -> Decision:
-            if reason := level_blocker(state, level):
-                raise BlixardError(Code.FAILED_PRECONDITION, reason, field="text")
             old = state.policies.get(request.name)
             same = old is not None and old.text == request.text
             before = old.text if old and request.expect_revision else UNSET
@@ -64,11 +61,7 @@ class PolicyService:
         outcome = await ctx.commit(decide)
         stored = ctx.node_ctx.state.policies.get(request.name)
         view = None if stored is None else _policy_view(stored)
-        return r.PolicyReply(
-            changed=outcome is not None,
-            policy=view,
-            warnings=await _policy_warnings(ctx, request.text),
-        )
+        return r.PolicyReply(changed=outcome is not None, policy=view, warnings=verdict.warnings)
 
     async def delete_policy(
         self, ctx: CallContext, request: r.DeletePolicyRequest
@@ -81,10 +74,8 @@ class PolicyService:
         self, ctx: CallContext, request: r.CheckPolicyRequest
     ) -> r.CheckPolicyReply:
         """Validate a policy text without storing it."""
-        count = await in_thread(lambda: cedar.check(request.text, _METHOD_PERMISSIONS))
-        return r.CheckPolicyReply(
-            policies=count, warnings=await _policy_warnings(ctx, request.text)
-        )
+        verdict = await _validate_policy(ctx, request.text)
+        return r.CheckPolicyReply(policies=verdict.policies, warnings=verdict.warnings)
 
 
 class QuotaService:
@@ -151,9 +142,9 @@ def check_tenant_is_visible(ctx: CallContext, tenant: str) -> None:
         raise BlixardError(Code.NOT_FOUND, f"there is no tenant {tenant}", field="tenant")
 
 
-async def _policy_warnings(ctx: CallContext, text: str) -> tuple[str, ...]:
+async def _validate_policy(ctx: CallContext, text: str) -> Verdict:
     callers = {token.name for token in ctx.node_ctx.state.tokens.values() if not token.revoked}
-    return await in_thread(lambda: cedar.warnings(text, callers))
+    return await check_policy(text, _METHOD_PERMISSIONS, callers)
 
 
 def _policy_view(record: PolicyRecord) -> Policy:

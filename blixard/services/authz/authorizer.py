@@ -41,14 +41,8 @@ class Authorizer:
         return state.policies is not self._source and bool(state.policies)
 
     async def prepare(self, state: ClusterState) -> None:
-        """Compile changed policies in a thread, because compiling is slow.
-
-        Compilation errors are ignored here; `check` reports them.
-        """
-        try:
-            compiled = await in_thread(lambda: PolicySet(state.policies.values()))
-        except BlixardError:
-            return
+        """Compile changed policies in a thread, because compiling is slow."""
+        compiled = await in_thread(lambda: PolicySet(state.policies.values()))
         self._source, self._compiled = state.policies, compiled
 
     def check(

@@ -40,6 +40,7 @@ from blixard.services.problems import (
     offsite,
     operations,
     outdated_qemu,
+    policies,
     quorum,
     restore_pause,
     stalls,
@@ -70,6 +71,7 @@ _LIVE_RULES: tuple[_Rule, ...] = (
 """The rules whose findings and remedies hold without quorum."""
 _STATE_RULES: tuple[_Rule, ...] = (
     divergence.diverged_states,
+    policies.unusable,
     nodes.not_joined,
     nodes.unhealthy,
     links.down,

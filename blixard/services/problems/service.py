@@ -40,6 +40,7 @@ LIST_METHODS = {
     "relay": BY_KEY["MemberService/GetTransportStatus"],
     "notification-target": BY_KEY["NotificationService/ListNotificationTargets"],
     "token": BY_KEY["TokenService/ListTokens"],
+    "policy": BY_KEY["PolicyService/ListPolicies"],
     "network": BY_KEY["NetworkService/ListNetworks"],
     "pool": BY_KEY["PoolService/ListPools"],
     "image": BY_KEY["VmImageService/ListVmImages"],

@@ -15,7 +15,7 @@ from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
 
 
 def _check_policy_text(value: str, field: str) -> None:
-    """Check only the length of a policy. Cedar validates the content."""
+    """Check only the length of a policy. `blixard.security.cedar_check` checks the content."""
     size = len(value.encode())
     if size > POLICY_BYTES_MAX:
         raise invalid(field, f"too large ({size} bytes): the maximum is {POLICY_BYTES_MAX}")

@@ -34,6 +34,7 @@ from blixard.model.replicated.members import REPLACEMENT_LEVEL
 from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL
 from blixard.model.requests import CreateVmRequest
 from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
+from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.restore_pause import INCARNATIONS_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
@@ -44,6 +45,7 @@ from blixard.model.vm_fields import required_levels
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.model.volume import VOLUME_MOVES_LEVEL
 from blixard.schema.methods import Method
+from blixard.security import cedar
 from blixard.services.base.revisions import REVISIONS_LEVEL
 from blixard.services.validation.security_groups import extended_fields
 from blixard.state.cluster import ClusterState
@@ -210,12 +212,16 @@ def check_new_features(state: ClusterState, method: Method, request: Value) -> N
     if upgrade_is_finished(state):
         return
     field = next(_new_fields_in_use(request, ""), "")
-    if field or method.key in NEW_METHODS:
+    feature = field or (method.key if method.key in NEW_METHODS else "")
+    # The last release compiles a policy's JSON form, and fails every call if it cannot.
+    if isinstance(request, SetPolicyRequest) and cedar.is_too_deep_for_json(request.text):
+        field, feature = "text", "a condition of this length"
+    if feature:
         waiting = ", ".join(nodes_to_upgrade(state))
         remedy = f"upgrade {waiting} first" if waiting else "try again in a moment"
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{field or method.key} is new in this version, and the cluster's upgrade is not "
+            f"{feature} is new in this version, and the cluster's upgrade is not "
             f"finished: {remedy}",
             field=field,
         )

@@ -18,6 +18,7 @@ from blixard.model import standby
 from blixard.model.cluster import MemberClock, Role
 from blixard.model.data_version import UNVERSIONED
 from blixard.model.drill import DrillHistory, DrillResult, DrillSchedule
+from blixard.model.governing import PolicyRecord
 from blixard.model.ha import HaMode
 from blixard.model.live_copy import LiveCopyStatus
 from blixard.model.network import NetworkSpec
@@ -324,6 +325,8 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("network_mtu_mismatch", "network/lan", "ignored_checks on n2", [lower_mtu]),
     ("bmc_unverified", "node/n2", "bmc check n2",
      [put("bmcs", "n2", BmcRecord("n2", BmcSettings(), None, "1"))]),
+    ("policy_unusable", "policy/night", "policy delete night",
+     [put("policies", "night", PolicyRecord("night", "forbid (principal"))]),
     ("token_expiring", "token/7c", "revoke 7c", [token(400, 1)]),
     ("token_expiring", "token/7c", "revoke 7c", [token(400, -1)]),
     ("browser_certificate_at_risk", "node/n2", "tls.certificate_file",

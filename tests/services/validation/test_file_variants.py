@@ -20,6 +20,7 @@ from blixard.security import cedar
 from blixard.transport.http.codec import decode_request
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.file_variants import ParserMessage, misparsed_variants
+from tests.support.security.policy_validator import validate_in_process
 
 SETTINGS = """\
 [node]
@@ -128,8 +129,10 @@ async def test_cloud_init_file_variants_are_parsed_or_diagnosed(
 
 
 async def test_policy_file_variants_are_parsed_or_diagnosed(
-    node: InProcessNode, read_as_cli: Callable[[bytes], str]
+    node: InProcessNode, read_as_cli: Callable[[bytes], str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("blixard.security.cedar_check._run", validate_in_process)
+
     async def read(data: bytes) -> object:
         sent = read_as_cli(data)
         try:

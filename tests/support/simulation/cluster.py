@@ -26,6 +26,7 @@ from blixard.hypervisor.host.link_probes import (
     ProbeResult,
 )
 from tests.support.clusters.operated import OperatedCluster
+from tests.support.security.policy_validator import validate_in_process
 from tests.support.simulation import threads
 from tests.support.simulation.host import SimulatedHost
 from tests.support.simulation.hypervisor import Hypervisor
@@ -148,6 +149,7 @@ class SimulatedCluster(OperatedCluster):
             "hypervisor.fake.guard.SimulatedGuard": lambda *_: host().guard,
             "hypervisor.fake.migration._targets_by_socket": {},
             "reconcile.live_copy.session.NbdServer": NbdServer,
+            "security.cedar_check._run": validate_in_process,
         }.items():
             patch.setattr(f"blixard.{name}", replacement)
         # Without a handler, the guard's log would appear in the output of commands.

@@ -250,6 +250,20 @@ PROMISES = {
     "::test_error_is_reported_once_with_its_position",
     "that can never match": "security/test_cedar.py::"
     "test_condition_that_can_never_match_causes_a_warning",
+    "exceeds one of these limits": "security/test_cedar_limits.py"
+    "::test_text_beyond_the_limits_is_refused_with_its_position",
+    "compares 500 short names": "security/test_cedar_limits.py"
+    "::test_longest_list_of_names_is_validated_and_evaluated",
+    "| size of a text |": "security/test_cedar_limits.py::test_size_limits_are_as_documented",
+    **dict.fromkeys(
+        ("| nesting of brackets", "| operators in a chain", "| `has` and `is` |", "| pattern of"),
+        "security/test_cedar_limits.py::test_limits_are_as_documented",
+    ),
+    "| validation of a text |": "security/test_cedar_limits.py::test_validation_ends_at_its_limits",
+    **dict.fromkeys(
+        ("that an earlier version stored", "then names the policy"),
+        "daemon/recovery/test_policy_advice.py::test_policy_beyond_the_limits_is_named_and_deleted",
+    ),
     "on every node": "services/access/test_policies.py::test_policy_applies_on_every_node",
     "A list call is authorized as a whole": "services/access/test_policies.py"
     "::test_list_is_authorized_once_not_per_item",

@@ -36,6 +36,8 @@ function linkOf({ kind, subject, node }, hasHostPage) {
       return href("backups");
     case "notification-target":
       return href("notifications");
+    case "policy":
+      return href("access", "policies");
     case "token":
       return href("access");
     case "offsite-copy":
