@@ -63,6 +63,7 @@ def test_vms_of_two_lost_nodes_are_restored_on_one_host(site: Site, tmp_path: Pa
     assert {disk: site.read(new, disk) for disk in data} == data
 
 
+@pytest.mark.long
 @pytest.mark.timeout(1200)
 @blocking
 def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
@@ -110,6 +111,7 @@ def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
     assert not json.loads(run_cli(new, f"{RESTORE_VMS} --add newer --output json"))["changed"]
 
 
+@pytest.mark.long
 @blocking
 def test_vm_of_a_lost_pool_is_restored_only_on_request(site: Site, tmp_path: Path) -> None:
     old = site.host("n1")

@@ -115,6 +115,7 @@ def test_both_transports_return_the_same_result_and_hide_secrets(
     assert sent[0] == sent[1]
 
 
+@pytest.mark.long
 def test_a_loop_stays_in_one_process_on_one_connection(api: ApiServer, play: Play) -> None:
     api.script(APPLY, reply(applied(False, vm())), reply(applied(True, vm(), actions=["start"])))
     done = play(
@@ -168,6 +169,7 @@ def test_failure_shows_its_complete_message_and_fields(
     assert "failed=1" in done.stdout
 
 
+@pytest.mark.long
 def test_short_names_action_group_and_task_environment_work(
     api: ApiServer, tls_api: tuple[ApiServer, str], play: Play
 ) -> None:
@@ -186,6 +188,7 @@ def test_short_names_action_group_and_task_environment_work(
     assert api.requests == []
 
 
+@pytest.mark.long
 def test_async_tasks_run_as_a_module(api: ApiServer, play: Play) -> None:
     api.script(LIST, reply({"vms": []}))
     done = play([task("blixard_vm_info", _async=60, _poll=1)], BLIXARD_ENDPOINT=api.endpoint)

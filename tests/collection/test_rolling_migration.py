@@ -65,6 +65,7 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
     assert again.count("changed=0 failed=0") == len(NAMES)
 
 
+@pytest.mark.long
 def test_preflight_failures_are_reported_before_any_host_is_changed(
     cluster: SmallCluster, hosts: Hosts
 ) -> None:
@@ -249,6 +250,7 @@ def test_a_reason_that_outlasts_the_reboot_stops_the_run(hosts: Hosts) -> None:
     assert code == 0, done
 
 
+@pytest.mark.long
 def test_an_old_kernel_after_the_reboot_fails_unless_it_is_accepted(play: Play) -> None:
     role = {"name": "blixard.core.rolling_migration", "tasks_from": "why_again.yml"}
     # An extra variable takes precedence over the result of the detection on this machine.

@@ -210,6 +210,7 @@ async def running(client: AsyncClient) -> dict[str, str]:
     return {vm.spec.name: vm.node for vm in vms if vm.node in active}
 
 
+@pytest.mark.long
 async def test_killed_run_resumes_when_it_is_started_again(cluster: Cluster, hosts: Hosts) -> None:
     """The run is killed while the first host boots.
 

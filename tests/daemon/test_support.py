@@ -186,6 +186,7 @@ async def test_archive_describes_the_reachable_nodes_without_secrets(tmp_path: P
                 await export_archive(n1, operator)
 
 
+@pytest.mark.long
 def test_archive_describes_the_host_if_its_daemon_is_down(tmp_path: Path) -> None:
     files = save_archive(tmp_path / "local", BLIXARD_ENDPOINT=f"unix://{tmp_path}/s")
     assert "nodes" in json.loads(files["summary.json"])["missing"]

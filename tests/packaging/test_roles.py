@@ -198,10 +198,9 @@ def write_wheel(directory: Path, name: str, version: str, *needs: str, **shared:
             wheel.writestr(path, text)
 
 
+@pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("tested", "installed"), [("1", "1"), pytest.param("3", "2", marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize(("tested", "installed"), [("1", "1"), ("3", "2")])
 def test_tested_versions_are_installed_if_the_index_has_them(
     tmp_path: Path, tested: str, installed: str
 ) -> None:
@@ -221,6 +220,7 @@ def test_tested_versions_are_installed_if_the_index_has_them(
     assert (home / "installed.whl").exists(), output
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_wheel_contains_the_constraints_files(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir"]

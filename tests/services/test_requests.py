@@ -696,6 +696,7 @@ async def test_requests_are_accepted_after_a_fast_clock_is_corrected(
     assert (await node.apply("e", image="tiny", request_id=generated_id)).changed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", BY_KEY)
 async def test_each_method_is_authorized_by_role_before_validation(
     empty: InProcessNode, key: str

@@ -37,6 +37,7 @@ def test_token_made_in_the_browser_works_until_it_is_revoked(ui: Ui, cluster: We
     assert refused.value.code is Code.UNAUTHENTICATED
 
 
+@pytest.mark.long
 def test_administrator_ends_another_users_session(ui: Ui, cluster: WebCluster) -> None:
     visit = ui.visit()
     link = cluster.client.create_sign_in_link(role=Role.VIEWER, tenants=["initech"])
@@ -79,6 +80,7 @@ def test_quota_and_policy_are_set_and_removed(ui: Ui, cluster: WebCluster) -> No
     assert "globex" not in {policy.name for policy in cluster.client.policies()}
 
 
+@pytest.mark.long
 def test_audit_log_pages_backwards_without_gaps_or_repeats(ui: Ui, cluster: WebCluster) -> None:
     for limit in range(1, 61):
         cluster.client.set_quota("audited", Amounts(vms=limit))

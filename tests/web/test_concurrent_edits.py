@@ -59,6 +59,7 @@ def test_a_closed_port_is_not_reopened(ui: Ui, cluster: WebCluster, is_upgrading
         client.delete_security_group("edited")
 
 
+@pytest.mark.long
 def test_an_attached_volume_is_not_detached(ui: Ui, cluster: WebCluster) -> None:
     client = cluster.client
     client.create_vm(VmSpec(name="edited", image=IMAGE, memory_mib=64))
@@ -83,6 +84,7 @@ def test_an_attached_volume_is_not_detached(ui: Ui, cluster: WebCluster) -> None
         client.delete_volume("theirs")
 
 
+@pytest.mark.long
 def test_a_lowered_quota_is_not_raised_again(ui: Ui, cluster: WebCluster) -> None:
     client = cluster.client
     client.set_quota("edited", Amounts(vms=9))

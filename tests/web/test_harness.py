@@ -22,6 +22,7 @@ def show(visit: Visit, body: str, policy: str = "") -> Page:
     return visit.open()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("body", "policy", "problem"),
     [
@@ -36,6 +37,7 @@ def test_visit_fails_on_a_problem(browser: Browser, body: str, policy: str, prob
         show(visit, body, policy)
 
 
+@pytest.mark.long
 def test_axe_runs_under_a_strict_policy_and_finds_an_unnamed_button(browser: Browser) -> None:
     with Visit(browser, NODE) as visit:
         findings = accessibility_findings(show(visit, "<button></button>", "default-src 'self'"))

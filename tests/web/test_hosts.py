@@ -37,6 +37,7 @@ def start_vm(cluster: WebCluster, name: str, node: str, copies: int = 0) -> None
     cluster.client.wait_vm(name, [WaitCondition.RUNNING])
 
 
+@pytest.mark.long
 def test_only_administrators_download_the_support_archive(ui: Ui) -> None:
     page = ui.open("/hosts", user="operator")
     expect(page.get_by_role("button", name="Rebalance")).to_be_visible()
@@ -51,6 +52,7 @@ def test_only_administrators_download_the_support_archive(ui: Ui) -> None:
     expect(page.get_by_text("Support archive downloaded")).to_be_visible()
 
 
+@pytest.mark.long
 def test_an_administrator_enables_load_balancing(ui: Ui, cluster: WebCluster) -> None:
     page = ui.open("/hosts")
     press(page, "Configure")

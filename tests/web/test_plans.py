@@ -74,6 +74,7 @@ def test_an_rbd_pool_is_tested_in_the_plan_and_its_key_is_never_shown(
         cluster.client.delete_pool("ceph")
 
 
+@pytest.mark.long
 def test_a_drain_shows_its_warnings_first_and_its_toast_expires(
     ui: Ui, cluster: WebCluster
 ) -> None:
@@ -112,6 +113,7 @@ def test_a_drain_shows_its_warnings_first_and_its_toast_expires(
         client.wait_operation(link.rpartition("/")[2])
 
 
+@pytest.mark.long
 def test_a_placement_error_has_a_line_per_host(ui: Ui, cluster: WebCluster) -> None:
     page = ui.open(f"/create-vm?image={IMAGE}")
     cluster.client.cordon_node("n2")

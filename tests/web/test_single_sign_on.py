@@ -66,6 +66,7 @@ def test_provider_signs_in_a_mapped_user_and_returns_to_the_requested_screen(vis
     assert page.url == visit.url("/volumes")
 
 
+@pytest.mark.long
 def test_page_explains_why_an_unmapped_user_is_refused(visit: Visit) -> None:
     visit.allow("status of 403")
     page = visit.open()

@@ -47,6 +47,7 @@ def test_image_is_uploaded_pinned_and_deleted(ui: Ui, cluster: WebCluster, tmp_p
     assert cluster.client.images(name="alpine") == ()
 
 
+@pytest.mark.long
 def test_plan_refuses_to_delete_an_image_in_use(ui: Ui) -> None:
     page = ui.open("/images")
     choose(page, "Actions for debian:13", "Delete")

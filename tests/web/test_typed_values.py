@@ -48,6 +48,7 @@ def test_the_parsers_agree_with_the_command(ui: Ui) -> None:
         assert module.evaluate("(module, text) => module.parseInlinePairs(text)", text) == pairs
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_the_vm_form_refuses_a_comma_and_trims_labels(ui: Ui, cluster: WebCluster) -> None:
     client = cluster.client
@@ -75,6 +76,7 @@ def test_the_vm_form_refuses_a_comma_and_trims_labels(ui: Ui, cluster: WebCluste
         client.wait_vm("typed", [WaitCondition.ABSENT])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_dialogs_trim_text_and_accept_lists(ui: Ui, cluster: WebCluster, tmp_path: Path) -> None:
     page = ui.open("/security-groups")

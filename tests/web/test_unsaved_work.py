@@ -37,6 +37,7 @@ def refuse_to_leave(visit: Visit, page: Page, *ways: str) -> list[str]:
     return list(visit.questions)
 
 
+@pytest.mark.long
 def test_leaving_an_upload_asks_first(ui: Ui, cluster: WebCluster, tmp_path: Path) -> None:
     page = ui.open("/operations")
     navigate(page, "/images")
@@ -64,6 +65,7 @@ def test_leaving_an_upload_asks_first(ui: Ui, cluster: WebCluster, tmp_path: Pat
     cluster.client.delete_image("alpine-virt", "3.21")
 
 
+@pytest.mark.long
 def test_only_a_form_with_input_asks(ui: Ui) -> None:
     page = ui.open("/networks")
     (visit,) = ui.visits

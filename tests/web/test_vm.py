@@ -113,6 +113,7 @@ def test_running_vm_is_rebuilt_and_returns_from_its_recovery_points(
             client.delete_old_disk(disk.id)
 
 
+@pytest.mark.long
 def test_edit_changes_the_io_limits_and_the_page_shows_them(ui: Ui, cluster: WebCluster) -> None:
     cluster.client.create_vm(replace(SPEC, nics=(NicSpec(network="nat"),), disk_limit_iops=9))
     page = ui.open(f"/edit-vm/{NAME}")

@@ -106,6 +106,7 @@ def test_bulk_actions_show_a_plan_and_a_result_for_each_vm(ui: Ui, cluster: WebC
     expect(page.get_by_text("No VMs match")).to_be_attached()
 
 
+@pytest.mark.long
 def test_the_filtered_vms_or_a_tenant_are_exported_as_a_playbook(
     ui: Ui, cluster: WebCluster
 ) -> None:

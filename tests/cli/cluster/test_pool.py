@@ -68,6 +68,7 @@ async def test_an_unsafe_mount_is_shown_with_its_remedy(
     assert sample("blixard_pool_fencing_safe", {"pool": "nas"}) == 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_an_rbd_pool_is_created_from_a_key_file_and_exported_without_its_key(
     run: Run, cluster: ApiNode, tmp_path: Path, rbd_pool: CephConnection

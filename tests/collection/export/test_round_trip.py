@@ -197,5 +197,6 @@ async def test_the_export_passes_lint_changes_nothing_and_builds_an_equal_cluste
     await asyncio.to_thread(lint, playbook)
 
 
+@pytest.mark.long
 def test_the_optional_ceph_settings_are_exported() -> None:
     assert spec_options(replace(PoolSpec(), **CEPH_OPTIONS)).items() >= CEPH_OPTIONS.items()

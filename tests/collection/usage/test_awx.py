@@ -204,6 +204,7 @@ def test_the_schedule_reboots_nothing_without_approval(awx: Awx) -> None:
     assert awx.objects[plan["unified_job_template"]]["ask_job_type_on_launch"]
 
 
+@pytest.mark.long
 async def test_jobs_share_an_image_and_create_a_vm(
     awx: Awx, jobs: Jobs, client: AsyncClient, token: str
 ) -> None:

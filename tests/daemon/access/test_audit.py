@@ -124,6 +124,7 @@ def test_cli_lists_and_verifies_the_audit_log(daemon: DaemonProcess) -> None:
     assert cli(daemon, "audit", "verify", "--dir", str(daemon.root / "nowhere"))[0] == 1
 
 
+@pytest.mark.long
 def test_daemon_refuses_to_start_with_a_truncated_audit_chain(daemon: DaemonProcess) -> None:
     with Client(daemon.endpoint) as client:
         upload(daemon, client)
@@ -216,6 +217,7 @@ async def test_audit_chain_is_valid_and_complete_after_kill_9(
     assert len(list(daemon.data_dir.glob("raft/states/*"))) >= 2, "no snapshot was taken"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_audit_log_reports_a_dead_node_as_unread() -> None:
     """The node is reported immediately, before the cluster marks the node as unreachable."""

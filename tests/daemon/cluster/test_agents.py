@@ -64,6 +64,7 @@ async def test_agent_runs_vms_and_survives_the_loss_of_each_voter(tmp_path: Path
             assert (after.state, after.since_ms) == (VmState.RUNNING, before.since_ms)
 
 
+@pytest.mark.long
 async def test_nodes_change_between_the_voter_and_agent_roles() -> None:
     with scratch_directory() as root:
         async with Cluster(root, agents=1) as cluster, AsyncClient(cluster.endpoint("n1")) as first:

@@ -97,6 +97,7 @@ async def test_leader_with_a_wrong_clock_steps_down_and_reports_why(daemons: Dae
         await client.create_token("taken", Role.VIEWER)
 
 
+@pytest.mark.long
 async def test_two_nodes_with_clock_skew_accept_changes_and_report_the_offset(
     daemons: Daemons,
 ) -> None:

@@ -153,6 +153,7 @@ async def test_removed_node_can_rejoin_or_become_standalone(daemons: Daemons) ->
         await until(is_standalone, ignore=is_unavailable)
 
 
+@pytest.mark.long
 async def test_learner_renews_its_certificate_and_gets_the_ca_key_on_promotion(
     daemons: Daemons,
 ) -> None:

@@ -85,6 +85,7 @@ async def test_leadership_transfer_role_changes_and_removal_of_the_leader(daemon
         await client.create_token("after", Role.VIEWER)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_last_node_recovers_the_cluster_and_a_rejoining_node_keeps_its_images(
     daemons: Daemons, tmp_path: Path

@@ -167,6 +167,7 @@ async def test_acknowledged_writes_survive_kill_9(
     await kill_and_compare(daemons, tmp_path, FEW_KILLS, choose_seed(pytestconfig))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_reply_before_the_log_write_is_detected(daemons: Daemons, tmp_path: Path) -> None:
     # The first symptom depends on when the kill happens: an object that lacks its last write
@@ -176,6 +177,7 @@ async def test_reply_before_the_log_write_is_detected(daemons: Daemons, tmp_path
         await kill_and_compare(daemons, tmp_path, MANY_KILLS, 1, WRITE_BEHIND)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_request_that_is_applied_twice_is_detected(daemons: Daemons, tmp_path: Path) -> None:
     with pytest.raises((AssertionError, BlixardError)):

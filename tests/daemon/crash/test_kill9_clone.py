@@ -123,6 +123,7 @@ async def test_clone_completes_after_a_restart(daemons: Daemons, tmp_path: Path,
     assert await asyncio.to_thread(daemon.stop) == 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("before", [True, False])
 async def test_rename_completes_after_a_restart(
@@ -149,6 +150,7 @@ async def test_rename_completes_after_a_restart(
     assert await asyncio.to_thread(daemon.stop) == 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("before", [True, False])
 async def test_interrupted_import_leaves_nothing_and_can_be_repeated(
@@ -187,6 +189,7 @@ async def test_interrupted_import_leaves_nothing_and_can_be_repeated(
     assert await asyncio.to_thread(daemon.stop) == 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_interrupted_export_leaves_nothing(daemons: Daemons, tmp_path: Path) -> None:
     daemon = daemons()

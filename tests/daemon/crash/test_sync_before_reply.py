@@ -76,6 +76,7 @@ async def test_no_reply_is_sent_before_its_log_entry_is_synced(
     assert check(lines, LOG, MARKER) == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_missing_sync_is_detected(daemons: Daemons, tmp_path: Path) -> None:
     lines = await trace(daemons(prelude=NO_SYNC), tmp_path)

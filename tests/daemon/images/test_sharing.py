@@ -48,6 +48,7 @@ async def _fetch(cluster: Cluster, name: str, order: FetchOrder) -> Transfer:
     return last
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("carrier", [Carrier.GRPC, Carrier.QUIC])
 async def test_image_transfer_falls_back_to_a_peer_stream_without_a_data_channel(

@@ -160,6 +160,7 @@ def test_join_is_atomic_and_resumable_after_a_crash_at_any_step(
     assert set(outcomes) == {"ours", "theirs"}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_leave_is_atomic_after_a_crash_at_any_step(tmp_path: Path) -> None:
     old_node(tmp_path / "model")

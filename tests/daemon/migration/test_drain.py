@@ -69,6 +69,7 @@ async def test_drain_migrates_all_vms_away_and_return_brings_them_back(
     assert await run_cli("node", "return", "node1") == ["no VM needs to return to node1"]
 
 
+@pytest.mark.long
 async def test_a_cordon_admits_only_the_named_vms(client: AsyncClient) -> None:
     assert (await client.cordon_node("node2", admitted_vms=["web1", "new"])).changed
     assert not (await client.cordon_node("node2", admitted_vms=["new", "web1"])).changed
@@ -85,6 +86,7 @@ async def test_a_cordon_admits_only_the_named_vms(client: AsyncClient) -> None:
     assert node is not None and not node.admitted_vms
 
 
+@pytest.mark.long
 async def test_cancelled_drain_uncordons_the_node(client: AsyncClient) -> None:
     started = await client.drain_node("node1", at_once=1)
     again = await client.drain_node("node1")
@@ -99,6 +101,7 @@ async def test_cancelled_drain_uncordons_the_node(client: AsyncClient) -> None:
         await client.wait_vm(name, [WaitCondition.RUNNING])
 
 
+@pytest.mark.long
 async def test_unmigratable_vm_is_stopped_until_the_node_is_uncordoned(
     client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:

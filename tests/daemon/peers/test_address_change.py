@@ -53,6 +53,7 @@ async def test_each_of_two_voters_is_found_at_its_new_address(daemons: Daemons) 
         assert len(await client.tokens()) == 8
 
 
+@pytest.mark.long
 async def test_cluster_locate_reconnects_nodes_that_all_changed_address(daemons: Daemons) -> None:
     """All addresses change while the nodes are off, so one node must be given the new ones."""
     hosts = await asyncio.to_thread(voters, daemons, 3)
@@ -79,6 +80,7 @@ async def test_cluster_locate_reconnects_nodes_that_all_changed_address(daemons:
         assert {token.name for token in await client.tokens()} == {"before", "after"}
 
 
+@pytest.mark.long
 async def test_running_daemon_advertises_its_new_address(daemons: Daemons) -> None:
     """A node advertises the local address of its route to a peer, and that peer moves to IPv6."""
     port = free_address().rpartition(":")[2]

@@ -80,6 +80,7 @@ async def test_live_migration_through_a_tunnel(pair: TunnelHostPair) -> None:
     assert READY in Path(f"{on_target.console_log}.0").read_bytes()
 
 
+@pytest.mark.long
 async def test_offline_migration_through_a_tunnel(pair: TunnelHostPair) -> None:
     domain = pair.source.domain()
     await pair.source.backend.define(domain)
@@ -89,6 +90,7 @@ async def test_offline_migration_through_a_tunnel(pair: TunnelHostPair) -> None:
     assert pair.target.read_disk(on_target, 3) == b"abc"
 
 
+@pytest.mark.long
 async def test_guest_stays_on_the_source_if_the_target_is_unresponsive(
     pair: TunnelHostPair, monkeypatch: pytest.MonkeyPatch
 ) -> None:

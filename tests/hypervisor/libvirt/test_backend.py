@@ -58,6 +58,7 @@ async def test_foreign_domains_are_invisible(host: LibvirtHost, foreign: str):
     assert await host.backend.observe_all() == ()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("method", ["start", "shutdown", "destroy", "pause", "resume", "reset"])
 async def test_foreign_domains_are_never_started_or_stopped(
     host: LibvirtHost, foreign: str, method: str
@@ -167,6 +168,7 @@ async def test_the_base_image_is_neither_written_nor_relabelled(host: LibvirtHos
     assert state() == before
 
 
+@pytest.mark.long
 async def test_two_guests_share_a_base(host: LibvirtHost):
     first, second = await running(host), await running(host)
     await host.wait_booted(first)
@@ -379,6 +381,7 @@ async def test_full_disk_pauses_the_guest_with_a_reason(
     assert (await host.backend.observe(domain.uuid)).state is DomainState.RUNNING
 
 
+@pytest.mark.long
 async def test_full_disk_reason_survives_power_operations(
     host: LibvirtHost, small_disk: Path, watcher: Watcher
 ):

@@ -74,6 +74,7 @@ def test_busy_hosts_cause_few_duplicate_transfers() -> None:
     assert copies_sent(world) < 1.06
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("receivers", [4, 6])
 def test_late_joiners_do_not_delay_the_others(receivers: int) -> None:
     world = swarm(receivers)
@@ -124,6 +125,7 @@ def test_thawed_node_completes_the_download() -> None:
     assert world.nodes["node0"].done_at < 60.0 + 1.1 * PIECES / RATE
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_thousand_nodes_finish_despite_slow_late_and_faulty_peers() -> None:
     world = World(32)

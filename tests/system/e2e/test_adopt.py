@@ -44,6 +44,7 @@ def disk(guest_image: Path, tmp_path: Path) -> Iterator[Path]:
     remove_domain(DOMAIN)
 
 
+@pytest.mark.long
 def test_unmanaged_domain_is_adopted_exported_and_imported(
     node: DaemonProcess, disk: Path, tmp_path: Path
 ) -> None:

@@ -109,6 +109,7 @@ def test_shell_is_interactive_and_its_output_is_logged(endpoint: str, log: Path)
     assert b"line 3000\r\n" in log.read_bytes()
 
 
+@pytest.mark.long
 def test_second_session_needs_force_and_ends_the_first(
     node: DaemonProcess, endpoint: str, log: Path
 ) -> None:

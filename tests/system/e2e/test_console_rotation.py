@@ -80,6 +80,7 @@ def check_consecutive(data: bytes) -> int:
     return len(numbers)
 
 
+@pytest.mark.long
 @pytest.mark.timeout(OUTPUT_SECONDS + 3 * SECONDS)
 def test_follow_wait_and_tail_see_one_stream_across_rotations(
     client: Client, node: DaemonProcess, directory: Path

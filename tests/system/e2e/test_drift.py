@@ -157,6 +157,7 @@ def test_virsh_suspend_and_resume(guest: Guest) -> None:
     guest.wait_for_state(VmState.RUNNING)
 
 
+@pytest.mark.long
 def test_virsh_shutdown(guest: Guest) -> None:
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while guest.status.state is VmState.RUNNING and time.monotonic() < deadline:
@@ -181,12 +182,14 @@ def test_on_crash_restarts_a_dead_qemu_and_a_panic_but_not_a_shutdown(
     assert (guest.status.state, guest.status.crash_restarts) == (VmState.STOPPED, 1)
 
 
+@pytest.mark.long
 def test_virsh_reset_does_not_change_the_status(guest: Guest) -> None:
     pid, before = guest.pid, guest.status
     guest.virsh("reset")
     assert (guest.pid, guest.status) == (pid, before)
 
 
+@pytest.mark.long
 def test_guest_reboot_does_not_change_the_status(guests: Callable[..., Guest]) -> None:
     guest = guests("reboots")
     pid, before = guest.pid, guest.status
@@ -198,6 +201,7 @@ def test_guest_reboot_does_not_change_the_status(guests: Callable[..., Guest]) -
     assert (guest.pid, guest.status) == (pid, before)
 
 
+@pytest.mark.long
 def test_guest_panic_is_reported_as_a_failure(guests: Callable[..., Guest]) -> None:
     guests("panics").wait_for_state(VmState.FAILED, "crashed")
 
@@ -220,6 +224,7 @@ def test_start_after_virsh_managedsave_restores_the_saved_guest(guest: Guest) ->
     )
 
 
+@pytest.mark.long
 def test_renamed_guest_resumes_after_virsh_managedsave(guest: Guest) -> None:
     pid = guest.pid
     old, guest.name = guest.name, "renamed"
@@ -263,6 +268,7 @@ def test_qemu_killed(guest: Guest) -> None:
     guest.wait_for_state(VmState.RUNNING)
 
 
+@pytest.mark.long
 def test_qemu_stopped_by_a_signal(guest: Guest) -> None:
     pid = guest.pid
     os.kill(pid, signal.SIGSTOP)
@@ -283,6 +289,7 @@ def test_suspended_qemu_is_stopped_by_force(guest: Guest, graceful_first: bool) 
     guest.wait_for_state(VmState.STOPPED)
 
 
+@pytest.mark.long
 def test_suspended_qemu_is_killed_after_the_stop_timeout(guest: Guest) -> None:
     os.kill(guest.pid, signal.SIGSTOP)
     guest.client.stop_vm(guest.name, timeout_seconds=1)
@@ -304,6 +311,7 @@ def test_virsh_undefine(guests: Callable[..., Guest], on: bool) -> None:
     guest.wait_for_state(state)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("on", [True, False])
 def test_virsh_metadata_remove(guests: Callable[..., Guest], on: bool) -> None:
     guest = guests(on=on)
@@ -323,6 +331,7 @@ def test_virsh_metadata_remove(guests: Callable[..., Guest], on: bool) -> None:
     guest.wait_for_state(VmState.STOPPED)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("args", "message"),
     [
@@ -364,6 +373,7 @@ def test_virsh_edit_of_memory_and_vcpus_is_reported(guests: Callable[..., Guest]
     guest.wait_for_state(VmState.STOPPED, "changed outside Blixard (memory, vCPUs)")
 
 
+@pytest.mark.long
 def test_disk_attached_live_with_virsh_is_gone_after_the_next_boot(
     guest: Guest, daemon: DaemonProcess
 ) -> None:

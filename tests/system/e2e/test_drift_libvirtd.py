@@ -48,6 +48,7 @@ def start_guest(env: Environment, name: str) -> Guest:
     return Guest(env.client, vm, env.daemon.data_dir)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("killed", [False, True])
 def test_guest_that_died_while_libvirtd_was_down_is_reported(
     host: LibvirtHost, env: Environment, killed: bool
@@ -66,6 +67,7 @@ def test_guest_that_died_while_libvirtd_was_down_is_reported(
     assert alive.pid == pid
 
 
+@pytest.mark.long
 def test_failure_is_still_reported_after_daemon_and_libvirtd_restarts(
     host: LibvirtHost, env: Environment
 ) -> None:
@@ -82,6 +84,7 @@ def test_failure_is_still_reported_after_daemon_and_libvirtd_restarts(
         assert guest.wait_for_state(VmState.FAILED).message == message
 
 
+@pytest.mark.long
 def test_stop_and_delete_wait_for_a_hung_libvirtd(host: LibvirtHost, env: Environment) -> None:
     stopped, deleted = start_guest(env, "stopped"), start_guest(env, "deleted")
     host.signal(signal.SIGSTOP)

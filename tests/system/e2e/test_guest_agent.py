@@ -106,6 +106,7 @@ def test_output_larger_than_one_message_is_complete(
     assert (last.exit_code, out.count(b"\n"), out[-7:]) == (0, 600_000, b"600000\n")
 
 
+@pytest.mark.long
 def test_pause_fails_exec_but_the_guest_command_continues(client: Client) -> None:
     items = client.exec_vm(NAME, ("sh", "-c", "echo on; sleep 3; echo > /root/went-on"))
     assert next(items).stdout == b"on\n"
@@ -146,6 +147,7 @@ def _can_exec(client: Client) -> bool:
         return False
 
 
+@pytest.mark.long
 def test_client_disconnect_during_a_copy_keeps_the_old_file(
     node: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
@@ -160,6 +162,7 @@ def test_client_disconnect_during_a_copy_keeps_the_old_file(
     assert run(client, "cat", "/root/copied")[0] == b"old"
 
 
+@pytest.mark.long
 def test_daemon_crash_during_a_copy_keeps_the_old_file(
     node: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
@@ -203,6 +206,7 @@ kill -STOP "$agent"
 """
 
 
+@pytest.mark.long
 def test_hung_agent_does_not_block_other_calls(node: DaemonProcess, client: Client) -> None:
     client.create_vm(VmSpec(name="e2e-agent2", image="tiny-agent:1", vcpus=1, memory_mib=64))
     client.wait_vm("e2e-agent2", [WaitCondition.STOPPED], timeout_seconds=SECONDS)
@@ -266,18 +270,13 @@ INTERFACES = r"""awk 'BEGIN {
 }'"""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "reply",
     [
-        pytest.param(
-            INTERFACES.replace("COUNT", "10000").replace("ADDRESS", "192.0.2.66"),
-            marks=pytest.mark.long,
-        ),
+        INTERFACES.replace("COUNT", "10000").replace("ADDRESS", "192.0.2.66"),
         INTERFACES.replace("COUNT", "3").replace("ADDRESS", "<script>"),
-        pytest.param(
-            r"""dd if=/dev/zero bs=1048576 count=20 2>/dev/null | tr '\0' x""",
-            marks=pytest.mark.long,
-        ),
+        r"""dd if=/dev/zero bs=1048576 count=20 2>/dev/null | tr '\0' x""",
     ],
     ids=["interfaces", "addresses", "length"],
 )

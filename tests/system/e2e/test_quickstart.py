@@ -70,12 +70,14 @@ def test_playbook_boots_a_libvirt_domain_with_the_vms_uuid(node: DaemonProcess, 
     assert f"READY {NONCE}" in log.read_text(errors="replace")
 
 
+@pytest.mark.long
 def test_a_second_run_changes_nothing(web1: str, ansible: Playbook, guest_image: Path) -> None:
     result = ansible(*quickstart(guest_image))
     assert result.returncode == 0, result.stdout + result.stderr
     assert "changed=0" in result.stdout
 
 
+@pytest.mark.long
 def test_check_and_diff_of_a_changed_vm(node: DaemonProcess, web1: str, ansible: Playbook) -> None:
     with Client(endpoint=node.endpoint) as client:
         before = client.vm("e2e-web1")
@@ -89,6 +91,7 @@ def test_check_and_diff_of_a_changed_vm(node: DaemonProcess, web1: str, ansible:
         assert client.vm("e2e-web1") == before
 
 
+@pytest.mark.long
 def test_check_mode_reports_no_change_for_an_unchanged_vm(web1: str, ansible: Playbook) -> None:
     result = ansible(*adhoc("name=e2e-web1 state=started memory=128MiB"), "--check", "--diff")
     assert result.returncode == 0, result.stdout + result.stderr
@@ -96,6 +99,7 @@ def test_check_mode_reports_no_change_for_an_unchanged_vm(web1: str, ansible: Pl
     assert "CHANGED" not in result.stdout
 
 
+@pytest.mark.long
 def test_changing_an_immutable_option_fails_and_names_it(web1: str, ansible: Playbook) -> None:
     result = ansible(*adhoc("name=e2e-web1 image=other"))
     assert result.returncode != 0
@@ -103,6 +107,7 @@ def test_changing_an_immutable_option_fails_and_names_it(web1: str, ansible: Pla
     assert "cannot be changed" in result.stdout
 
 
+@pytest.mark.long
 def test_user_data_is_in_no_output_and_no_log(
     node: DaemonProcess, web1: str, ansible: Playbook
 ) -> None:
@@ -114,6 +119,7 @@ def test_user_data_is_in_no_output_and_no_log(
     assert secret not in node.log
 
 
+@pytest.mark.long
 def test_daemon_restarts_do_not_affect_the_guest(node: DaemonProcess, web1: str) -> None:
     pid = pid_of(web1)
     node.kill()
@@ -125,6 +131,7 @@ def test_daemon_restarts_do_not_affect_the_guest(node: DaemonProcess, web1: str)
         assert client.vm("e2e-web1").status.state == "running"
 
 
+@pytest.mark.long
 def test_a_killed_guest_is_reported(
     node: DaemonProcess, ansible: Playbook, guest_image: Path
 ) -> None:
@@ -140,6 +147,7 @@ def test_a_killed_guest_is_reported(
         assert client.vm("e2e-killed").status.state == "running"
 
 
+@pytest.mark.long
 def test_stop_is_graceful_and_absent_leaves_nothing(
     node: DaemonProcess, web1: str, ansible: Playbook
 ) -> None:

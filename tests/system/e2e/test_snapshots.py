@@ -65,6 +65,7 @@ def wait_for_step(node: DaemonProcess, step: str, times: int = 1) -> None:
         time.sleep(0.005)  # poll, because the log is a regular file
 
 
+@pytest.mark.long
 def test_snapshot_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str) -> None:
     asyncio.run(run_on_console(node, "echo old > /tmp/x; cat /tmp/x", b"\nold\r\n"))
     with Client(endpoint=node.endpoint) as client:
@@ -85,6 +86,7 @@ def test_snapshot_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str)
     asyncio.run(run_on_console(node, "cat /tmp/x", b"\nold\r\n"))
 
 
+@pytest.mark.long
 def test_revert_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str) -> None:
     asyncio.run(run_on_console(node, "echo new > /tmp/x; cat /tmp/x", b"\nnew\r\n"))
     with Client(endpoint=node.endpoint) as client:
@@ -99,6 +101,7 @@ def test_revert_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str) -
     asyncio.run(run_on_console(node, "cat /tmp/x", b"\nold\r\n"))
 
 
+@pytest.mark.long
 def test_deleting_a_vm_with_snapshots_removes_everything(node: DaemonProcess, uuid: str) -> None:
     with Client(endpoint=node.endpoint) as client:
         client.delete_vm(NAME, force=True)

@@ -22,8 +22,16 @@ from tests.system.faults.environment import CheckFailed, Unable, daemon_environm
 COSTLY = {
     *("half-open-handshakes", "renewed-certificates", "expired-certificate"),
     *("stream-cut", "upload-cut", "local-call-cut", "snapshot-cut", "loss", "reordering"),
+    *("writes-cut", "black-hole", "restarted-leader", "replayed-ticket", "expired-ticket"),
+    *("qcow2-tables", "endless-download", "stopped-daemon", "daemon-clock-jumps"),
+    *("full-disk-create", "full-disk-snapshot", "full-disk-volume", "volume-lost"),
+    *("qemu-killed", "overlay-deleted", "virsh-destroy", "virsh-undefine", "virsh-edit"),
+    *("libvirtd-stopped", "libvirtd-hung", "snapshot-removed"),
+    *("concurrent-replica-drops", "drop-races-prefetch", "drop-races-import"),
+    *("peer-stalls", "peer-vanishes", "peer-lies", "peer-is-slow"),
+    *("every-node-killed", "receiver-full", "clocks-jump"),
 }
-"""These keep a cluster under load for a long time. A similar fault runs by default."""
+"""The faults that run only with --long. A similar fault runs by default."""
 
 
 @pytest.fixture(scope="module", autouse=True)

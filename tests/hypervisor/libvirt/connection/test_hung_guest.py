@@ -106,6 +106,7 @@ def _fields(observation: Any) -> dict[str, Any]:
     return {name: getattr(observation, name) for name in observation.__struct_fields__}
 
 
+@pytest.mark.long
 async def test_restarted_backend_observes_hung_and_healthy_guests(
     libvirt_host: LibvirtHost, guest: Domain, foreign: str
 ):
@@ -125,6 +126,7 @@ async def test_restarted_backend_observes_hung_and_healthy_guests(
         assert found[other.uuid].state is DomainState.STOPPED
 
 
+@pytest.mark.long
 async def test_hung_foreign_domain_is_listed(libvirt_host: LibvirtHost, foreign: str):
     with hanging(foreign):
         listed = {entry.name: entry for entry in await libvirt_host.backend.list_foreign()}
@@ -144,6 +146,7 @@ async def test_hung_guest_ignores_shutdown_and_can_be_destroyed(
         assert found.state is DomainState.STOPPED
 
 
+@pytest.mark.long
 async def test_shutdown_of_a_hung_guest_does_not_block(libvirt_host: LibvirtHost, guest: Domain):
     """No other client is blocked, so the backend's own shutdown call is the first to hang."""
     found = await libvirt_host.backend.observe(guest.uuid)
@@ -156,6 +159,7 @@ async def test_shutdown_of_a_hung_guest_does_not_block(libvirt_host: LibvirtHost
     assert not Path(guest.directory).exists()
 
 
+@pytest.mark.long
 async def test_hung_guest_can_be_undefined(libvirt_host: LibvirtHost, guest: Domain):
     with hanging(guest.uuid):
         await libvirt_host.backend.undefine(guest.uuid, guest.directory)
@@ -163,6 +167,7 @@ async def test_hung_guest_can_be_undefined(libvirt_host: LibvirtHost, guest: Dom
     assert not Path(guest.directory).exists()
 
 
+@pytest.mark.long
 async def test_many_hung_guests_do_not_block_other_domains(libvirt_host: LibvirtHost):
     """libvirtd runs only five calls per connection at a time."""
     backend = libvirt_host.backend

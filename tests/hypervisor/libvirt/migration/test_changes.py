@@ -142,6 +142,7 @@ async def test_the_disks_arrive_equal_and_the_chains_continue(scene: Scene, live
         await scene.target.roll_back(scene.target_disks[0])
 
 
+@pytest.mark.long
 @real
 async def test_the_replica_is_rolled_back_after_the_target_is_killed(scene: Scene) -> None:
     await scene.start()
@@ -154,6 +155,7 @@ async def test_the_replica_is_rolled_back_after_the_target_is_killed(scene: Scen
     assert_equal(scene.replica, scene.replicated)
 
 
+@pytest.mark.long
 @real
 @pytest.mark.parametrize("crashes", [False, True])
 async def test_a_merge_keeps_the_writes_and_the_chains(scene: Scene, crashes: bool) -> None:

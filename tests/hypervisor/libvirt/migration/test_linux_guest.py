@@ -67,6 +67,7 @@ async def apply_definition(host: Host, domain: Domain) -> None:
     await host.backend.update(domain)
 
 
+@pytest.mark.long
 async def test_hotplugged_devices_survive_migration_and_can_be_unplugged_on_the_target(
     pair: LibvirtHostPair,
 ):

@@ -142,6 +142,7 @@ async def test_memory_and_disk_state_survive_live_migration(pair: LibvirtHostPai
     assert pair.target.read_disk(on_target, 4) == b"\1\2\3\0"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_uefi_variables_are_migrated(pair: LibvirtHostPair):
     domain = pair.source.domain(firmware=Firmware.UEFI, memory_mib=128, seed=False)
@@ -174,6 +175,7 @@ async def _has_changed(file: Path, before: bytes) -> bool:
     return await asyncio.to_thread(file.read_bytes) != before
 
 
+@pytest.mark.long
 async def test_guest_that_crashes_on_the_target_can_boot_there(pair: LibvirtHostPair):
     domain = await running(pair.source)
     on_target = pair.on_target(domain)
@@ -232,6 +234,7 @@ async def test_broken_connection_leaves_the_guest_on_the_source(pair: LibvirtHos
     assert await state(pair.source, domain) is DomainState.RUNNING
 
 
+@pytest.mark.long
 async def test_source_keeps_the_guest_if_its_libvirtd_dies_at_the_switchover(pair: LibvirtHostPair):
     """Both guests are paused at that point, and libvirt resumes neither."""
     domain = await running(pair.source)
@@ -251,6 +254,7 @@ async def _has_state(host: PrivateHost, domain: Domain, wanted: DomainState) -> 
     return await state(host, domain) is wanted
 
 
+@pytest.mark.long
 async def test_downtime_limit_is_raised_in_steps_for_a_busy_guest(pair: LibvirtHostPair):
     domain = await running(pair.source, image="busy.img")
     reports: list[MigrationProgress] = []
@@ -289,6 +293,7 @@ async def test_read_only_volume_is_migrated(pair: LibvirtHostPair):
     assert READY in Path(f"{on_target.console_log}.0").read_bytes()
 
 
+@pytest.mark.long
 async def test_managed_save_is_migrated(pair: LibvirtHostPair, monkeypatch: pytest.MonkeyPatch):
     domain = await running(pair.source)
     assert await count(pair.source, domain) == 1

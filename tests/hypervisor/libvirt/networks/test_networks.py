@@ -149,6 +149,7 @@ async def test_subnet_that_overlaps_a_host_route_is_refused(host: LibvirtHost):
         subprocess.run(("ip", "link", "delete", bridge), check=True)
 
 
+@pytest.mark.long
 async def test_unreleased_nic_loses_its_link_and_is_removed_at_a_reset(host: LibvirtHost):
     domain = host.domain(nics=(Nic(mac=A), Nic(mac=B)), obeys_shutdown=False)
     await host.backend.define(domain)
@@ -172,6 +173,7 @@ async def test_unreleased_nic_loses_its_link_and_is_removed_at_a_reset(host: Lib
     assert await host.live_nics(domain) == {B: "user"}
 
 
+@pytest.mark.long
 async def test_lack_of_a_free_port_is_reported(host: LibvirtHost):
     domain = host.domain(nics=())
     await host.backend.define(domain)

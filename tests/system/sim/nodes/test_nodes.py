@@ -36,6 +36,7 @@ def test_same_seed_gives_the_same_run() -> None:
     assert run(12, EVENTS).fingerprint != first_run.fingerprint
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("defect", NODE_DEFECTS, ids=lambda defect: defect.name)
 def test_a_planted_defect_is_caught(defect: NodeDefect) -> None:
