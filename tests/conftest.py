@@ -37,9 +37,7 @@ EXPENSIVE_FILES = frozenset(
     if not line.startswith("#")
 )
 
-pytest_plugins = tuple(
-    f"tests.support.runner.{name}" for name in ("cpu_time", "legs", "retries", "skips")
-)
+pytest_plugins = tuple(f"tests.support.runner.{name}" for name in ("cpu_time", "legs", "skips"))
 
 
 @pytest.hookimpl(tryfirst=True)

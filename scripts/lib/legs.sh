@@ -1,11 +1,10 @@
 # shellcheck shell=bash
-# The legs of a test run, each of which is one line of the closing table, and the retry of failed tests.
+# The legs of a test run, each of which is one line of the closing table.
 
 LEG_STATUS=0
-PYTEST_OPTIONS=() # for every suite and retry
+PYTEST_OPTIONS=() # for every suite
 PYTEST_WRAPPER=() # the command through which a suite starts pytest
-LEGS=()  # "RESULT SECONDS CPU-SECONDS NAME" of each leg that ran
-FLAKY=() # the tests that passed only when they were retried
+LEGS=()           # "RESULT SECONDS CPU-SECONDS NAME" of each leg that ran
 
 # leg NAME COMMAND...: runs the command and records its result. A failure sets LEG_STATUS and does
 # not end the script, so the other legs still run.
@@ -31,33 +30,16 @@ read_child_ticks() {
     CHILD_TICKS=$((fields[13] + fields[14]))
 }
 
-# suite VENV NAME ARGUMENT...: runs pytest. If a retry may excuse the failures, pytest lists the failed
-# tests in .cache/log/NAME.retry. A suite may be empty if the caller selected tests.
+# suite VENV ARGUMENT...: runs pytest. A suite may be empty if the caller selected tests.
 suite() {
-    local venv=$1 list=.cache/log/$2.retry status=0
-    shift 2
-    mkdir -p .cache/log
-    rm -f "$list"
-    "${PYTEST_WRAPPER[@]}" "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" "--retry-list=$list" "$@" || status=$?
+    local venv=$1 status=0
+    shift
+    "${PYTEST_WRAPPER[@]}" "$venv/bin/pytest" -q "${PYTEST_OPTIONS[@]}" "$@" || status=$?
     if [ "$status" -eq 5 ] && [ -n "$SELECTED" ]; then status=0; fi
     return "$status"
 }
 
-# retry_failed VENV NAME LEG: runs the known flaky tests that have timed out again, without other load.
-# If they all pass, LEG is flaky instead of failed, and the closing table names the tests.
-retry_failed() {
-    local venv=$1 list=.cache/log/$2.retry name=$3 tests index
-    if [ ! -s "$list" ]; then return; fi
-    mapfile -t tests <"$list"
-    leg "retry of ${#tests[@]} of $name" "$venv/bin/pytest" "${PYTEST_OPTIONS[@]}" -m 'long or not long' -v "${tests[@]}"
-    if [ "$LEG_STATUS" -ne 0 ]; then return; fi
-    FLAKY+=("${tests[@]}")
-    for index in "${!LEGS[@]}"; do
-        if [[ ${LEGS[index]} == "FAILED "*" $name" ]]; then LEGS[index]=${LEGS[index]/FAILED/flaky}; fi
-    done
-}
-
-# show_failed LOG...: repeats the end of each failed or flaky leg's output, without the list of slow
+# show_failed LOG...: repeats the end of each failed leg's output, without the list of slow
 # tests, for CI systems that keep only the end of a run's output.
 show_failed() {
     local line result name
@@ -77,10 +59,6 @@ show_legs() {
         printf '%-8s %8s %8s  %s\n' "$result" "$seconds" "$cpu" "$name"
         if [ "$result" = FAILED ]; then failed=$((failed + 1)); else passed=$((passed + 1)); fi
     done
-    if [ "${#FLAKY[@]}" -gt 0 ]; then
-        printf '\n%s passed only when retried; see .ci/flaky-tests.toml:\n' "${#FLAKY[@]}"
-        printf '  %s\n' "${FLAKY[@]}"
-    fi
     printf '\n%s passed, %s failed\n' "$passed" "$failed"
     [ "$failed" -eq 0 ]
 }

@@ -1,6 +1,7 @@
-"""Runs the tests of the release gate that have not passed on this product code.
+"""Runs the stages of the release gate that have not passed on the current product.
 
-The exit status is 0 only if every test of the selected stages has passed. A skip is not a pass.
+The exit status is 0 only if all selected stages have passed on that product, or with --failed on
+any product. A skip is not a pass.
 """
 
 from __future__ import annotations
@@ -20,17 +21,15 @@ from typing import TypeVar
 import msgspec
 import pytest
 
-from tests.release_gate import ledger
-from tests.release_gate.ledger import WHOLE_STAGE, Attempt, Outcome
+from tests.release_gate.commits import current_commit
 from tests.release_gate.plan import Plan, load_plan
 from tests.release_gate.processes import PYTEST, interrupt_on_signals, run
-from tests.release_gate.revision import all_tests_digest, current_revision
+from tests.release_gate.record import DIRECTORY, WHOLE_STAGE, Attempt, Outcome, Record
+from tests.release_gate.status import has_passed, is_outdated, status_lines
 
-DIRECTORY = Path(".cache/release-gate")
 _PLAN = DIRECTORY / "stages.json"
 _OPTIONS = ("-p", "tests.release_gate.results", f"--stages={_PLAN}", "--verbose", "--capture=no")
 _NOTHING_WAS_DUE = pytest.ExitCode.NO_TESTS_COLLECTED
-_ROW = "{:<15}{:<12}{:>6}{:>9}{:>9}  {:<18}{}".format
 
 T = TypeVar("T")
 
@@ -42,14 +41,15 @@ class ReleaseGate:
         self._plan, self._options = plan, options
         selected = (name for name in plan.stages if name in (options.stages or plan.stages))
         self._names = sorted(selected, key=lambda name: plan.stages[name].minutes)
-        self._revision, self._tests = current_revision(), all_tests_digest()
+        self._commit, self._record = current_commit(), Record(plan.seed)
         self._deadline = time.monotonic() + options.minutes * 60
         self._stop = Event()
 
     def run(self) -> None:
         """Install what the due stages need, and then run those stages."""
         stages = self._plan.stages
-        due = [name for name in self._names if self._is_due(name)]
+        is_repeated = self._options.repeat == "all"
+        due = [name for name in self._names if is_repeated or self._is_due(name)]
         DIRECTORY.mkdir(parents=True, exist_ok=True)
         _PLAN.write_bytes(msgspec.json.encode(self._plan))
         needed = {step for name in due for step in stages[name].needs}
@@ -64,52 +64,20 @@ class ReleaseGate:
 
     def report(self) -> bool:
         """Print the recorded results, and return whether the selected stages have passed."""
-        print(_ROW("stage", "result", "passes", "minutes", "planned", "last run", "commits"))
-        for name in self._names:
-            self._print_stage(name)
-        passed, product = sum(map(self._has_passed, self._names)), self._revision.product
-        print(f"\n{passed} of {len(self._plan.stages)} stages have passed on product {product}")
-        return passed == len(self._names)
-
-    def _print_stage(self, name: str) -> None:
-        attempts = self._attempts(name)
-        latest = {attempt.test: attempt for attempt in attempts}
-        if self._has_passed(name):
-            state = "passed"
-        elif any(attempt.outcome is Outcome.FAILED for attempt in latest.values()):
-            state = "FAILED"
-        else:
-            state = "outdated" if ledger.load(name) and not attempts else "incomplete"
-        date = time.strftime("%F %R", time.localtime(attempts[-1].started_at)) if attempts else "-"
-        count = sum(each.outcome is Outcome.PASSED for each in latest.values() if each.test)
-        minutes = f"{sum(each.seconds for each in latest.values()) / 60:.1f}"
-        commits = " ".join(sorted({each.revision.commit for each in latest.values()}))
-        print(_ROW(name, state, count, minutes, self._plan.stages[name].minutes, date, commits))
-        for each in attempts:
-            if each.outcome is not Outcome.PASSED:
-                last = latest[each.test]
-                sequel = "" if last is each else f", then {last.outcome} at {last.revision.commit}"
-                print(f"  {each.outcome} at {each.revision.commit}{sequel}: {each.test or name}")
-
-    def _attempts(self, name: str) -> list[Attempt]:
-        product = self._revision.product
-        return [attempt for attempt in ledger.load(name) if attempt.revision.product == product]
-
-    def _has_passed(self, name: str) -> bool:
-        attempts, code = self._attempts(name), self._plan.stages[name].script or self._tests
-        # An attempt of a test after the stage's pass means that the stage is being repeated.
-        is_last = bool(attempts) and attempts[-1].test == WHOLE_STAGE
-        return is_last and ledger.has_passed(attempts, WHOLE_STAGE, code, self._revision.product)
+        histories = {name: self._record.history(name) for name in self._names}
+        print(*status_lines(self._plan, histories), sep="\n")
+        return not any(map(self._is_due, self._names))
 
     def _is_due(self, name: str) -> bool:
-        if self._options.repeat == "failed" and (script := self._plan.stages[name].script):
-            return not ledger.has_passed(ledger.load(name), WHOLE_STAGE, script, None)
-        return self._options.repeat == "all" or not self._has_passed(name)
+        history = self._record.history(name)
+        if history.is_unfinished or not has_passed(history):
+            return True
+        return self._options.repeat != "failed" and is_outdated(history)
 
     def _stamp(self, name: str) -> tuple[Path, str]:
         """Return the file that marks a step as done, and the content that the file must have."""
         step = self._plan.install[name]
-        content = step.script + self._revision.product * step.per_product
+        content = step.script + self._commit * step.per_commit
         return DIRECTORY / f"install-{name}.done", content
 
     def _is_installed(self, name: str) -> bool:
@@ -135,16 +103,25 @@ class ReleaseGate:
             elif stage.script:
                 self._run_script(name, stage.script)
             else:
-                options = [f"--stage={name}", f"--repeat={self._options.repeat}"]
-                seed = f"--seed={self._plan.seed}"
-                self._execute(name, [*PYTEST, *_OPTIONS, *options, seed, *stage.selectors])
+                self._run_tests(name, stage.selectors)
 
     def _run_script(self, name: str, script: str) -> None:
-        started_at = round(time.time())
+        started = time.monotonic()
         if (status := self._execute(name, ["bash", "-exc", script])) is not None:
-            outcome = Outcome.FAILED if status else Outcome.PASSED
-            times = started_at, round(time.time()) - started_at
-            ledger.append(Attempt(name, WHOLE_STAGE, outcome, self._revision, script, *times))
+            self._record_result(name, Outcome.FAILED if status else Outcome.PASSED, started)
+
+    def _run_tests(self, name: str, selectors: Sequence[str]) -> None:
+        options = f"--stage={name}", f"--repeat={self._options.repeat}", f"--seed={self._plan.seed}"
+        started, known = time.monotonic(), len(self._record.history(name).attempts)
+        if self._execute(name, [*PYTEST, *_OPTIONS, *options, *selectors]) is None:
+            return
+        # pytest records a pass itself. Its exit status proves nothing, because a skip also gives 0.
+        if all(each.test != WHOLE_STAGE for each in self._record.history(name).attempts[known:]):
+            self._record_result(name, Outcome.FAILED, started)
+
+    def _record_result(self, name: str, outcome: Outcome, started: float) -> None:
+        times = round(time.time()), round(time.monotonic() - started)
+        self._record.append(Attempt(name, WHOLE_STAGE, outcome, self._commit, *times))
 
     def _execute(self, name: str, command: Sequence[str]) -> int | None:
         if self._stop.is_set() or time.monotonic() >= self._deadline:
@@ -152,7 +129,7 @@ class ReleaseGate:
         path, started = DIRECTORY / f"{name}.log", time.monotonic()
         _announce(f"{name} begins: {path}")
         with path.open("a") as log:
-            print(f"\n== {time.strftime('%F %T')}, {self._revision}", file=log, flush=True)
+            print(f"\n== {time.strftime('%F %T')}, commit {self._commit}", file=log, flush=True)
             status = run(command, self._deadline, log=log, stop=self._stop)
         ending = "has ended" if status in (0, _NOTHING_WAS_DUE) else "has FAILED"
         if status is None:
@@ -182,7 +159,7 @@ def main(arguments: Sequence[str], plan: Plan) -> int:
     parser.add_argument("--minutes", type=float, default=math.inf, help="stop after this time")
     scope = parser.add_mutually_exclusive_group()
     for option, repeat, text in (
-        ("--failed", "failed", "omit the tests that have passed on other product code"),
+        ("--failed", "failed", "omit the tests that have passed, at whichever commit"),
         ("--again", "all", "also run the tests that have passed"),
     ):
         scope.add_argument(option, dest="repeat", action="store_const", const=repeat, help=text)

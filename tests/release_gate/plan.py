@@ -12,10 +12,10 @@ BY_HAND = "by hand"
 
 
 class Step(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A shell script that installs or builds something, once per checkout or once per product."""
+    """A shell script that installs or builds something, once per checkout or once per commit."""
 
     script: str
-    per_product: bool = False
+    per_commit: bool = False
 
 
 class Stage(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

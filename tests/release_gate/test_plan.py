@@ -40,7 +40,7 @@ def is_in_ci(test: str) -> bool:
 
 
 def is_in_release_gate(test: str) -> bool:
-    if "rotating" in markers(test):
+    if "sampled" in markers(test):
         return test in SELECTORS
     return PLAN.home_of(test) in PLAN.stages
 

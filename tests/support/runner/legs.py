@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import tomllib
-import zlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,7 +15,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.runner.digests import PRODUCT, tree_digest
 from tests.support.runner.selection import keep
 
 COSTS = tomllib.loads((Path(__file__).parents[2] / "costs.toml").read_text())
@@ -43,11 +41,10 @@ _UNLISTED_FILE_SECONDS = {"slow": 10}
 
 @dataclass(frozen=True)
 class Case:
-    """A collected test. `shares_fixture` means that the test has a fixture of module scope."""
+    """A collected test."""
 
     id: str
     markers: frozenset[str]
-    shares_fixture: bool = False
 
     @property
     def file(self) -> str:
@@ -69,26 +66,6 @@ class Case:
         return next(by_path, "slow")
 
 
-def turns_of(cases: Iterable[Case], rotating_files: Iterable[str], turns: int) -> dict[str, int]:
-    """Return the turn of each rotating test.
-
-    A file's tests take turns, so that each run covers a part of each subject. Tests that share a
-    fixture keep together, because they can build on each other, and the fixture is expensive.
-    """
-    positions = {file: zlib.crc32(file.encode()) for file in rotating_files}
-    of_shared_fixtures = dict(positions)
-    assigned = {}
-    for case in cases:
-        if case.group not in SCOPES["extended"] or case.file not in positions:
-            continue
-        if case.shares_fixture:
-            assigned[case.id] = of_shared_fixtures[case.file] % turns
-        else:
-            positions[case.file] += 1
-            assigned[case.id] = positions[case.file] % turns
-    return assigned
-
-
 def divide(cases: Sequence[Case], seconds: Mapping[str, float], count: int) -> list[list[Case]]:
     """Divide the files among at most `count` legs of about equal duration."""
     by_file = defaultdict[str, list[Case]](list)
@@ -106,8 +83,8 @@ def divide(cases: Sequence[Case], seconds: Mapping[str, float], count: int) -> l
 class LegWriter:
     """Writes the file NAME.tests for each leg of a scope, and their names to the file `order`."""
 
-    def __init__(self, directory: Path, scope: str, turn: str) -> None:
-        self._directory, self._scope, self._turn = directory, scope, turn
+    def __init__(self, directory: Path, scope: str) -> None:
+        self._directory, self._scope = directory, scope
         self._summary = ""
 
     @pytest.hookimpl(tryfirst=True)
@@ -115,52 +92,34 @@ class LegWriter:
         if session.testsfailed:
             raise session.Interrupted("errors during collection")
         cases = [_case(item) for item in session.items]
-        in_scope = [case for case in cases if case.group in SCOPES[self._scope]]
-        chosen = self._of_this_turn(in_scope)
+        chosen = [case for case in cases if case.group in SCOPES[self._scope]]
         names = []
         for group in SCOPES[self._scope]:
             of_group = [case for case in chosen if case.group == group]
             count = _LEGS_PER_CORE.get(group, 0) * len(os.sched_getaffinity(0)) or 1
-            legs = divide(of_group, _seconds(group, of_group, in_scope), count)
+            legs = divide(of_group, _seconds(group, of_group, chosen), count)
             for number, leg in enumerate(legs, 1):
                 names.append(f"{group}-{number}" if len(legs) > 1 else group)
                 _write_lines(self._directory / f"{names[-1]}.tests", (case.id for case in leg))
         _write_lines(self._directory / "order", names)
-        self._summary += f"{len(chosen)} of {len(cases)} tests run in {len(names)} legs"
+        self._summary = f"{len(chosen)} of {len(cases)} tests run in {len(names)} legs"
         return True
-
-    def _of_this_turn(self, cases: list[Case]) -> list[Case]:
-        turns = turns_of(cases, COSTS["rotating"], COSTS["turns"])
-        if not turns or self._turn == "all":
-            return cases
-        turn = int(self._turn or int(tree_digest(*PRODUCT), 16)) % COSTS["turns"]
-        due = Counter(turns.values())[turn]
-        self._summary = f"BLIXARD_TEST_TURN={turn} has {due} of {len(turns)} rotating tests\n"
-        return [case for case in cases if turns.get(case.id, turn) == turn]
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.write_line(self._summary)
 
 
 def _case(item: pytest.Item) -> Case:
-    fixtures = item._fixtureinfo.name2fixturedefs  # pytest has no public view of their scopes
-    return Case(
-        item.nodeid,
-        frozenset(marker.name for marker in item.iter_markers()),
-        any(
-            definitions[-1].scope in ("module", "class") and name not in COSTS["cheap_fixtures"]
-            for name, definitions in fixtures.items()
-        ),
-    )
+    return Case(item.nodeid, frozenset(marker.name for marker in item.iter_markers()))
 
 
-def _seconds(group: str, chosen: list[Case], in_scope: list[Case]) -> dict[str, float]:
-    """Estimate how long the chosen tests of each file take."""
-    listed = COSTS["every_run"] | COSTS["rotating"] if group in SCOPES["extended"] else {}
-    totals = Counter(case.file for case in in_scope)
+def _seconds(group: str, of_group: list[Case], of_scope: list[Case]) -> dict[str, float]:
+    """Estimate how long a group's tests take in each file."""
+    listed = COSTS["seconds"] if group in SCOPES["extended"] else {}
+    totals = Counter(case.file for case in of_scope)
     return {
         file: listed.get(file, _UNLISTED_FILE_SECONDS.get(group, 3)) * count / totals[file]
-        for file, count in Counter(case.file for case in chosen).items()
+        for file, count in Counter(case.file for case in of_group).items()
     }
 
 
@@ -191,13 +150,12 @@ class LegSelector:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--write-legs", type=Path, metavar="DIRECTORY", help="only plan the legs")
     parser.addoption("--scope", choices=SCOPES, default="default", help="the legs to plan")
-    parser.addoption("--turn", default="", help="a number or 'all' (default: by the product code)")
     parser.addoption("--leg", type=Path, metavar="FILE", help="run the tests that FILE lists")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     options = config.option
     if options.write_legs:
-        config.pluginmanager.register(LegWriter(options.write_legs, options.scope, options.turn))
+        config.pluginmanager.register(LegWriter(options.write_legs, options.scope))
     if options.leg:
         config.pluginmanager.register(LegSelector(options.leg, config.rootpath))

@@ -46,7 +46,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     matrices = defaultdict[tuple[str, int], set[str]](set)
     for item in items:
         # A case that the command line names always runs.
-        if (marker := item.get_closest_marker("rotating")) and item.nodeid not in config.args:
+        if (marker := item.get_closest_marker("sampled")) and item.nodeid not in config.args:
             matrices[item.nodeid.partition("[")[0], marker.args[0]].add(item.nodeid)
     omitted = set[str]()
     for (_, count), cases in matrices.items():

@@ -21,7 +21,7 @@ def cluster() -> Iterator[tuple[LabEnvironment, Path]]:
         yield created
 
 
-@pytest.mark.rotating(5)
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("cell", CELLS, ids=str)
 def test_next_copy_is_correct(cluster: tuple[LabEnvironment, Path], cell: Cell) -> None:
     print(attempt(*cluster, cell))

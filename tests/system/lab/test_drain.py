@@ -20,7 +20,7 @@ def env() -> Iterator[LabEnvironment]:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3600)  # building the base image takes minutes, once
-@pytest.mark.rotating(3)
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("name", command.SCENARIOS)
 def test_drain_scenario_passes(env: LabEnvironment, name: str) -> None:
     try:

@@ -21,7 +21,7 @@ def cluster() -> Iterator[HaCluster]:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3600)  # building the base image takes minutes, once
-@pytest.mark.rotating(4)
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("number", CASES, ids=[case.__name__ for case in CASES.values()])
 def test_case_holds(cluster: HaCluster, number: int) -> None:
     assert run_case(cluster, number, Options())

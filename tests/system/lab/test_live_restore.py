@@ -204,7 +204,7 @@ def site(
         yield site
 
 
-@pytest.mark.rotating(12)
+@pytest.mark.sampled(12)
 @pytest.mark.parametrize(("phase", "victim"), CASES)
 def test_no_acknowledged_record_is_lost(site: Site, phase: str, victim: str) -> None:
     site.clear()

@@ -26,7 +26,11 @@ def env() -> Iterator[LabEnvironment]:
 @pytest.mark.skipif(os.geteuid() != 0, reason="entering the hosts needs root")
 @pytest.mark.slow
 @pytest.mark.timeout(3600)  # building the base image takes minutes, once
-@pytest.mark.parametrize("cell", SAMPLE, ids=str)
+@pytest.mark.parametrize(
+    "cell",
+    [SAMPLE[0], *(pytest.param(cell, marks=pytest.mark.long) for cell in SAMPLE[1:])],
+    ids=str,
+)
 def test_vm_runs_exactly_once_after_a_sample_of_faults(env: LabEnvironment, cell: Cell) -> None:
     attempt(env, env.make_vm(), cell)
 
@@ -49,7 +53,7 @@ def attempt_and_reset(env: LabEnvironment, cell: Cell) -> None:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-@pytest.mark.rotating(15)
+@pytest.mark.sampled(15)
 @pytest.mark.parametrize("cell", [cell for cell in CELLS if cell not in SAMPLE], ids=str)
 def test_fault_with_native_tls(env: LabEnvironment, cell: Cell) -> None:
     attempt_and_reset(env, cell)
@@ -58,7 +62,7 @@ def test_fault_with_native_tls(env: LabEnvironment, cell: Cell) -> None:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-@pytest.mark.rotating(5)
+@pytest.mark.sampled(5)
 @pytest.mark.parametrize("cell", CELLS, ids=str)
 def test_fault_with_the_tunnel(tunnel_env: LabEnvironment, cell: Cell) -> None:
     attempt_and_reset(tunnel_env, cell)

@@ -21,7 +21,7 @@ def env(request: pytest.FixtureRequest) -> Iterator[LabEnvironment]:
         yield created
 
 
-@pytest.mark.rotating(4)
+@pytest.mark.sampled(4)
 @pytest.mark.parametrize("name", CASES)
 def test_the_disks_have_the_expected_data(env: LabEnvironment, name: str) -> None:
     assert run(env, {name: CASES[name]}) == []

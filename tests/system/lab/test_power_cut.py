@@ -103,7 +103,7 @@ def site(lab: Site) -> Iterator[Site]:
     lab.cluster.check_no_reset()
 
 
-@pytest.mark.rotating(1)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("pause_seconds", [0, 3])
 def test_poweroff_of_all_hosts_loses_nothing(site: Site, pause_seconds: int) -> None:
     cluster = site.cluster

@@ -27,7 +27,7 @@ def test_the_example_inventory_and_five_commands_lead_to_the_login() -> None:
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(5400)
-@pytest.mark.rotating(1)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("user", ["root", "deploy"])
 def test_every_command_runs(user: str) -> None:
     with tutorial_reader(user) as reader:
