@@ -8,16 +8,14 @@ node.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import cache, partial
 from itertools import product
 
 from msgspec import UNSET
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Info
-from prometheus_client.core import GaugeMetricFamily, Metric, UnknownMetricFamily
 from prometheus_client.exposition import generate_latest
 from prometheus_client.process_collector import ProcessCollector
-from prometheus_client.registry import Collector
 
 from blixard.model.operation import (
     DataPath,
@@ -113,12 +111,6 @@ class Metrics:
             buckets=_COMMIT_SECONDS,
             registry=self.registry,
         )
-        self.vms = Gauge(
-            "blixard_vms",
-            "VMs in the cluster by state; the former name of blixard_cluster_vms.",
-            ("state",),
-            registry=self.registry,
-        )
         self.cluster = ClusterMetrics(self.registry)
         self.node = NodeMetrics(self.registry)
         self.schedules = ScheduleMetrics(self.registry)
@@ -159,7 +151,6 @@ class Metrics:
         self.transports = TransportMetrics(self.registry)
         self.paths = PathMetrics(self.registry)
         self.usage = UsageMetrics(self.registry, node)
-        self._vm_states: set[str] = set()
         # Looking up a series by its labels costs more than updating it. Caching is safe because
         # these series are never removed.
         self._requests = cache(self.requests.labels)
@@ -188,9 +179,6 @@ class Metrics:
     def set_vms(self, by_state: Mapping[str, int]) -> None:
         """Set the number of VMs in each state. A state that is no longer listed is set to 0."""
         _set_by_vm_state(self.cluster.vms, by_state)
-        self._vm_states |= by_state.keys()
-        for state in self._vm_states:
-            self.vms.labels(state).set(by_state.get(state, 0))
 
     def render(self) -> bytes:
         """Return all metrics in the Prometheus text format."""
@@ -203,11 +191,16 @@ def _set_by_vm_state(gauge: Gauge, by_state: Mapping[str, int]) -> None:
         gauge.labels(state.value).set(by_state.get(state.value, 0))
 
 
-class ClusterMetrics(Collector):
+class ClusterMetrics:
     """Cluster-wide metrics. Every node reports the same values, so aggregate with max, not sum."""
 
     def __init__(self, registry: CollectorRegistry) -> None:
-        self._images = self._image_bytes = 0
+        self._images = Gauge("blixard_cluster_images", "Images in the cluster.", registry=registry)
+        self._image_bytes = Gauge(
+            "blixard_cluster_image_bytes",
+            "Total bytes of the cluster's images, not counting replicas.",
+            registry=registry,
+        )
         self.vms = Gauge(
             "blixard_cluster_vms",
             "VMs in the cluster by state.",
@@ -258,34 +251,16 @@ class ClusterMetrics(Collector):
             "the disks on that node are deleted.",
             registry=registry,
         )
-        registry.register(self)
 
     def set_images(self, count: int, size_bytes: int) -> None:
         """Set the number of images, and the bytes of their contents."""
-        self._images, self._image_bytes = count, size_bytes
+        self._images.set(count)
+        self._image_bytes.set(size_bytes)
 
     def set_operations(self, counts: Mapping[tuple[OperationKind, OperationState], int]) -> None:
         """Set the number of operations of each kind in each state."""
         for kind, state in product(OperationKind, OperationState):
             self._operations.labels(kind.value, state.value).set(counts.get((kind, state), 0))
-
-    def collect(self) -> Iterator[Metric]:
-        """Yield the image metrics under both their current and their former names."""
-        images, size = (
-            "Images in the cluster",
-            "Total bytes of the cluster's images, not counting replicas",
-        )
-        former_name = "; the former name of blixard_cluster_"
-        yield GaugeMetricFamily("blixard_cluster_images", f"{images}.", self._images)
-        yield GaugeMetricFamily("blixard_cluster_image_bytes", f"{size}.", self._image_bytes)
-        # This metric is exported without a type. Its value is a gauge, but its former name ends in
-        # _total, which is reserved for counters.
-        yield UnknownMetricFamily(
-            "blixard_images_total", f"{images}{former_name}images.", self._images
-        )
-        yield GaugeMetricFamily(
-            "blixard_image_bytes", f"{size}{former_name}image_bytes.", self._image_bytes
-        )
 
 
 class NodeMetrics:

@@ -46,8 +46,7 @@ def test_every_name_is_exposed_with_its_value() -> None:
     assert values[key("blixard_consensus_applied_index")] == 17
     assert values[key("blixard_consensus_commit_seconds_bucket", le="0.005")] == 1
     assert values[key("blixard_consensus_commit_seconds_bucket", le="0.0025")] == 0
-    assert values[key("blixard_images_total")] == values[key("blixard_cluster_images")] == 2
-    assert values[key("blixard_image_bytes")] == 1 << 40
+    assert values[key("blixard_cluster_images")] == 2
     assert values[key("blixard_cluster_image_bytes")] == 1 << 40
     assert values[key("blixard_process_start_time_seconds")] > 1e9
 
@@ -104,8 +103,8 @@ def test_a_state_without_vms_falls_to_zero() -> None:
     metrics.set_vms({"running": 2, "stopped": 1})
     metrics.set_vms({"running": 3})
     values = scrape(metrics)
-    assert values[key("blixard_vms", state="running")] == 3
-    assert values[key("blixard_vms", state="stopped")] == 0
+    assert values[key("blixard_cluster_vms", state="running")] == 3
+    assert values[key("blixard_cluster_vms", state="stopped")] == 0
 
 
 def test_two_daemons_in_one_process_have_separate_metrics() -> None:

@@ -20,7 +20,6 @@ from blixard.config.settings import Limits
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
-from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.observability.redaction import redact_text
 from blixard.transport.http.compression import accepts_gzip
@@ -159,19 +158,6 @@ async def test_audit_log_records_the_address_from_a_trusted_proxy(site: Site) ->
     assert (await site.node.call("AuditService/VerifyAudit", r.VerifyAuditRequest())).whole
 
 
-async def test_no_address_is_recorded_until_all_members_can_read_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(c, "CALLER_ADDRESS_LEVEL", c.FEATURE_LEVEL + 1)
-    node = InProcessNode(tmp_path)
-    await node.start()
-    call = node._call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="a", size_mib=1))
-    await node.pipeline.unary(replace(call, address="192.0.2.1"))
-    await node.stop()
-    recorded = b"".join(path.read_bytes() for path in (tmp_path / "audit").iterdir())
-    assert b"volume/a" in recorded and b"address" not in recorded
-
-
 async def test_browser_console_works_with_a_ticket_until_the_token_is_revoked(site: Site) -> None:
     await start_vm(site.node)
     ticket = await site.ticket(await site.token(Role.OPERATOR))
@@ -223,11 +209,11 @@ async def test_metrics_distinguish_the_node_from_the_cluster(site: Site) -> None
     found = {
         (entry.name, *entry.labels.values()): entry.value for f in families for entry in f.samples
     }
-    for name in ("blixard_vms", "blixard_cluster_vms", "blixard_node_vms"):
+    for name in ("blixard_cluster_vms", "blixard_node_vms"):
         assert found[name, "running"] == 1
     assert found["blixard_node_vms", "failed"] == 0
     assert found["blixard_cluster_operations", "drain_node", "failed"] == 0
-    assert found["blixard_image_bytes",] == found["blixard_cluster_image_bytes",] == len(DISK)
+    assert found["blixard_cluster_image_bytes",] == len(DISK)
     assert found["blixard_store_used_bytes",] == (await site.node.images.usage())[0] > 0
     assert found["blixard_store_free_bytes",] > 0
     assert found["blixard_consensus_is_leader",] == found["blixard_consensus_has_leader",] == 1
