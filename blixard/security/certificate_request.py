@@ -4,7 +4,7 @@ A request proves that its sender has the private key for the certificate. The re
 node's name and the host names and addresses at which clients reach the node. The cluster, not the
 sender, assigns the identity in the certificate. The certificate also carries the node's peer ID,
 the public half of a second key (Ed25519), which needs its own proof of possession. That proof is
-stored in an attribute of the request. Versions before 0.4.0 ignore the attribute.
+stored in an attribute of the request.
 """
 
 from __future__ import annotations

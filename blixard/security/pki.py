@@ -161,8 +161,7 @@ def install_certificate(
     try:
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
         issued = x509.load_pem_x509_certificate(certificate)
-        # An issuing node older than 0.4.0 omits the peer ID from the certificate.
-        peer_id_matches = certified_id(issued) in ("", id_of(ensure_peer_key(directory)))
+        peer_id_matches = certified_id(issued) == id_of(ensure_peer_key(directory))
         if not (
             peer_id_matches and matches_key(issued, key) and _is_valid(issued, ca.certificate, now)
         ):

@@ -22,9 +22,8 @@ class Principal(Value, frozen=True, omit_defaults=True):
     - ``name``: the name of the user, token or node, or the enrolment token's ID.
     - ``role``: None for a caller that may only join.
     - ``tenants``: the tenants for which the caller may act, sorted. Empty means all.
-    - ``tenant``: always empty. Kept because nodes that run version 0.3.0 send the field.
     - ``token``: the ID of the token's record. Only the node that received the call knows the ID:
-      `encode` omits it, because version 0.3.0 cannot decode the field.
+      `encode` omits it.
     - ``delegated``: whether the caller may also manage its tenants' tokens and read their audit
       records, as far as its role allows.
     """
@@ -32,7 +31,6 @@ class Principal(Value, frozen=True, omit_defaults=True):
     kind: Literal["unix", "token", "certificate", "link", "oidc", "enrolment", "node", "local"]
     name: str
     role: Role | None
-    tenant: str = ""
     tenants: tuple[str, ...] = ()
     token: str = ""
     delegated: bool = False

@@ -65,7 +65,6 @@ def test_unknown_revoked_or_expired_token_is_rejected(
 
 
 def test_token_id_is_not_sent_to_other_members() -> None:
-    """Version 0.3.0 rejects unknown fields."""
     principal = identity.from_token(PRESENTED, RECORD, now_ms=2_000)
     encoded = msgspec.msgpack.decode(principal.encode())
     assert encoded == {"kind": "token", "name": "ci", "role": "operator"}

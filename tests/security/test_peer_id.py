@@ -86,7 +86,7 @@ def test_upgraded_founder_gets_a_peer_id_at_its_next_start(tmp_path: Path) -> No
     assert not start_node(pki).issue_reason
 
 
-def test_certificate_from_an_older_voter_is_accepted_and_renewed_with_an_id_later(
+def test_issued_certificate_must_have_the_peer_id_of_the_node(
     tmp_path: Path,
 ) -> None:
     pki, names = tmp_path / "pki", ["n1.example.org"]
@@ -99,15 +99,14 @@ def test_certificate_from_an_older_voter_is_accepted_and_renewed_with_an_id_late
         return install_certificate(pki, key, issued, ca_key=b"", identity=IDENTITY, now=NOW)
 
     key = new_key()
-    assert id_in(issue_and_install(new_request(key, name="n1", names=names))) == ""
-    assert start_node(pki).renewal_reason == "the host names or addresses changed"
     own = ensure_peer_key(pki)
     assert id_in(
         issue_and_install(new_request(key, name="n1", names=names, peer_key=own))
     ) == id_of(own)
     assert start_node(pki).renewal_reason == ""
-    with pytest.raises(BlixardError, match="does not match the request"):
-        issue_and_install(new_request(key, name="n1", names=names, peer_key=new_peer_key()))
+    for other in (None, new_peer_key()):
+        with pytest.raises(BlixardError, match="does not match the request"):
+            issue_and_install(new_request(key, name="n1", names=names, peer_key=other))
     assert id_in(start_node(pki)) == id_of(own)
 
 
@@ -149,7 +148,7 @@ def test_invalid_peer_id_has_no_host_name(bad: str) -> None:
 
 def test_peer_id_is_read_only_in_its_canonical_form(tmp_path: Path) -> None:
     certificate = x509.load_pem_x509_certificate(start_node(tmp_path / "pki").cert_pem)
-    assert identity_of(certificate) == IDENTITY  # version 0.3.0 requires exactly one URI
+    assert identity_of(certificate) == IDENTITY
 
     own, host = certified_id(certificate), host_of(certified_id(certificate))
     other = host_of(id_of(new_peer_key()))

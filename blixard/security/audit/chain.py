@@ -49,8 +49,8 @@ class ChainCursor:
         self.sequence += 1
         event = replace(event, sequence=self.sequence, previous=self.hash)
         body = {name: value for name, value in asdict(event).items() if name != "hash"}
-        # Omit an empty tenant or address, because older versions do not have these fields and all
-        # nodes must compute the same hash.
+        # Omit an empty tenant or address, because all nodes must compute the same hash, also for
+        # replayed commands from before these fields existed.
         if not event.tenant:
             del body["tenant"]
         if not event.address:

@@ -25,7 +25,7 @@ from tests.support.security.member_certificates import authority, member
 from tests.transport.grpc.peer.harness import TIMEOUT_SECONDS, Net
 from tests.transport.strategy.harness import GRPC, IROH, LONG_TIMEOUTS
 
-ANNA = Principal(kind="token", name="änna", role=Role.OPERATOR, tenant="t1")
+ANNA = Principal(kind="token", name="änna", role=Role.OPERATOR, tenants=("t1",))
 START = method("VmService", "StartVm")
 LOCAL = method("MemberService", "TransferLeadership")
 NODES = method("NodeService", "ListNodes")

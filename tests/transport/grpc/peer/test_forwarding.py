@@ -22,7 +22,7 @@ from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 from tests.transport.grpc.peer.harness import TIMEOUT_SECONDS, Net
 from tests.transport.grpc.peer.relay import Relay
 
-ANNA = Principal(kind="token", name="änna \n", role=Role.OPERATOR, tenant="t1")
+ANNA = Principal(kind="token", name="änna \n", role=Role.OPERATOR, tenants=("t1",))
 CONSOLE = method("VmService", "ReadVmConsole")
 COPY = method("VmService", "CopyToVm")
 LIST = method("VmService", "ListVms")
