@@ -19,12 +19,6 @@ from blixard.model import hardware
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.formats.boot_state import BootState
 from blixard.model.hardware import DiskBus, NicModel
-from blixard.model.replicated.commands import (
-    FEATURE_LEVEL,
-    GUEST_IDENTITY_LEVEL,
-    OPTIONAL_SEED_LEVEL,
-    VOLUME_BUS_LEVEL,
-)
 from blixard.model.syntax import validate
 from blixard.model.vm import Autostart, CloudInitSeed, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME
@@ -68,13 +62,10 @@ def name_for(machine: Machine) -> str:
     return name
 
 
-def spec_for(
-    machine: Machine, name: str, used_macs: Container[str], level: int = FEATURE_LEVEL
-) -> VmSpec:
+def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
     """Return the VM's spec, with no image set. All disks except the boot disk become volumes.
 
     :param used_macs: the MAC addresses that other VMs already use.
-    :param level: the cluster's feature level. Settings of later levels are omitted.
     """
     # A disconnected NIC is left out, because Blixard has no link-down state for a NIC. Importing
     # the NIC as connected would be unsafe: the VM may be a standby copy that was disconnected to
@@ -86,7 +77,7 @@ def spec_for(
     macs = [_mac(foreign_nic) for foreign_nic in connected_nics]
     # Fall back to SATA and e1000, for which every OS has drivers.
     bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
-    spec = VmSpec(
+    return VmSpec(
         name=name,
         description=_description_line(machine.description),
         vcpus=machine.vcpus,
@@ -100,7 +91,7 @@ def spec_for(
             for position, mac in enumerate(macs)
         ),
         disks=tuple(
-            _volume_spec(part, f"disk{position}-{name}", bus, level)
+            _volume_spec(part, f"disk{position}-{name}", bus)
             for position, part in enumerate(machine.disks[1:], 2)
         ),
         firmware=machine.firmware,
@@ -112,13 +103,7 @@ def spec_for(
         tpm=machine.tpm,
         secure_boot=machine.secure_boot,
         hyperv=machine.hyperv,
-    )
-    if level >= OPTIONAL_SEED_LEVEL:
-        spec = replace(spec, cloud_init_seed=CloudInitSeed.AUTO)
-    if level < GUEST_IDENTITY_LEVEL:
-        return spec
-    return replace(
-        spec,
+        cloud_init_seed=CloudInitSeed.AUTO,
         generation_id=_needs_generation_id(machine),
         smbios_uuid=machine.smbios_uuid,
         smbios_serial=_serial(machine),
@@ -175,9 +160,7 @@ def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[N
     )
 
 
-def differences(
-    machine: Machine, spec: VmSpec, state: BootState, level: int = FEATURE_LEVEL
-) -> tuple[str, ...]:
+def differences(machine: Machine, spec: VmSpec, state: BootState) -> tuple[str, ...]:
     """Return a sentence for each difference that the guest will see in a VM with this spec.
 
     :param state: the firmware variables and TPM state that were imported.
@@ -188,7 +171,7 @@ def differences(
         *seed.differences(machine, spec),
         *_disk_differences(machine, spec),
         *_nic_differences(machine, spec),
-        *interface_names.differences(machine, spec, level),
+        *interface_names.differences(machine, spec),
         *_setting_differences(machine, spec),
         *machine.differences,
     )
@@ -237,8 +220,8 @@ def _serial(machine: Machine) -> str:
     return machine.smbios_serial
 
 
-def _volume_spec(part: MachineFile, name: str, root_bus: DiskBus, level: int) -> DiskSpec:
-    bus = _BUSES.get(part.bus, root_bus) if level >= VOLUME_BUS_LEVEL else root_bus
+def _volume_spec(part: MachineFile, name: str, root_bus: DiskBus) -> DiskSpec:
+    bus = _BUSES.get(part.bus, root_bus)
     return DiskSpec(
         # The disk number is at the start of `name`, because a guest sees only the first 20
         # characters of a volume's name.

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from blixard.foreign_vms.machine import ForeignNic, Machine, sanitize
 from blixard.model.hardware import NicModel
 from blixard.model.machine_layout import (
-    LAYOUT_LEVEL,
     VIDEO_SLOT,
     BusModel,
     MachineLayout,
@@ -55,9 +54,9 @@ def with_reported_names(machine: Machine, names: Mapping[str, str]) -> Machine:
     return replace(machine, cards=tuple(cards))
 
 
-def layout_for(machine: Machine, spec: VmSpec, level: int) -> MachineLayout | None:
+def layout_for(machine: Machine, spec: VmSpec) -> MachineLayout | None:
     """Return the places of the NICs of `spec`, which must have its final MAC addresses."""
-    if level < LAYOUT_LEVEL or not (places := _places(machine, spec, level).values()):
+    if not (places := _places(machine, spec).values()):
         return None
     largest = max(places, key=lambda place: place.port_count)
     return MachineLayout(
@@ -69,11 +68,11 @@ def layout_for(machine: Machine, spec: VmSpec, level: int) -> MachineLayout | No
     )
 
 
-def differences(machine: Machine, spec: VmSpec, level: int) -> Iterator[str]:
+def differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
     """Yield the old name, the new name and the remedy for each interface that Linux renames."""
     if machine.hyperv or machine.os.startswith("windows"):
         return
-    cards, new_names = _imported_cards(machine, spec).items(), _places(machine, spec, level)
+    cards, new_names = _imported_cards(machine, spec).items(), _places(machine, spec)
     for (position, card), new_name, nic in zip(cards, new_names, spec.nics, strict=False):
         old_name = card.guest_name
         if old_name == new_name or (old_name and not _HARDWARE_NAME.fullmatch(old_name)):
@@ -93,10 +92,10 @@ def _imported_cards(machine: Machine, spec: VmSpec) -> dict[int, ForeignNic]:
     return dict(connected[: len(spec.nics)])
 
 
-def _places(machine: Machine, spec: VmSpec, level: int) -> dict[str, _Place]:
+def _places(machine: Machine, spec: VmSpec) -> dict[str, _Place]:
     """Return the new name and the place of each imported NIC, in the order of the NICs."""
     cards = _imported_cards(machine, spec).values()
-    old_names = [card.guest_name if level >= LAYOUT_LEVEL else "" for card in cards]
+    old_names = [card.guest_name for card in cards]
     topology = max(_topologies(spec.nic_model), key=lambda names: len(names.keys() & old_names))
     return {name: topology[name] for name in _assign(old_names, list(topology))}
 

@@ -29,8 +29,7 @@ def differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
     if spec.has_seed(has_user_data=bool(spec.user_data)):
         yield (
             f"the VM gets a new cloud-init seed, so an installed {FIRST_BOOT_EFFECTS}: to prevent "
-            f"that, {DISABLE_CLOUD_INIT}, or import without cloud-init settings once all nodes run "
-            "version 0.18.0 or later"
+            f"that, {DISABLE_CLOUD_INIT}, or import without cloud-init settings"
         )
     elif machine.cloud_init_drive:
         yield (

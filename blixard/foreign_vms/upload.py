@@ -7,7 +7,7 @@
 ``0``, ``1``, ...
     the VM's disks, firmware variables and TPM state, named by their index in `Machine.parts`;
 ``0.sample``, ``1.sample``, ...
-    in a dry run, a `DiskSample` instead of each disk. Older daemons skip these members.
+    in a dry run, a `DiskSample` instead of each disk.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Lists every RPC method with the properties that transports, clients and request handling need.
 
-A method's handler, validation rules and minimum cluster feature level are declared in the `rpcs`
-module of its package under `blixard.services`. Transports need no change for a new method.
+A method's handler and validation rules are declared in the `rpcs` module of its package under
+`blixard.services`. Transports need no change for a new method.
 """
 
 from __future__ import annotations

@@ -35,8 +35,8 @@ class LoadShedder:
     def admit(self, call: Call) -> Iterator[None]:
         """Count the call while it is in progress.
 
-        :raises BlixardError: RESOURCE_EXHAUSTED with `retry_after`. Clients of all versions retry
-            that error, because a rate limit has the same form.
+        :raises BlixardError: RESOURCE_EXHAUSTED with `retry_after`. Clients retry that error,
+            as they do for a rate limit.
         """
         key = (call.principal.kind, call.principal.name, call.method.key)
         if (

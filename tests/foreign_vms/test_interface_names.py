@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from blixard.foreign_vms import conversion, detect, interface_names
 from blixard.foreign_vms.machine import Machine
-from blixard.model.machine_layout import LAYOUT_LEVEL, merged
+from blixard.model.machine_layout import merged
 
 MAC = "52:54:00:00:00:0"
 BRIDGE_ON_FIRST_PORT = """
@@ -55,17 +54,8 @@ def reported(*names: str) -> Machine:
 )
 def test_places_and_warnings(machine: Machine, addresses: list[str], change: str) -> None:
     spec = conversion.spec_for(machine, "db", ())
-    layout = interface_names.layout_for(machine, spec, LAYOUT_LEVEL)
+    layout = interface_names.layout_for(machine, spec)
     assert layout is not None and merged(layout) == layout
     assert list(layout.addresses.values()) == addresses
-    warnings = interface_names.differences(machine, spec, LAYOUT_LEVEL)
+    warnings = interface_names.differences(machine, spec)
     assert [change in warning for warning in warnings] == [True] * bool(change)
-
-
-def test_cluster_with_older_nodes_gives_both_names() -> None:
-    machine = proxmox("pc", 0, 1)
-    machine = replace(machine, cards=(replace(machine.cards[0], connected=False), machine.cards[1]))
-    spec = conversion.spec_for(machine, "db", ())
-    assert interface_names.layout_for(machine, spec, LAYOUT_LEVEL - 1) is None
-    (warning,) = interface_names.differences(machine, spec, LAYOUT_LEVEL - 1)
-    assert "interface 2 enp1s0 instead of ens19" in warning and f"{MAC}1" in warning

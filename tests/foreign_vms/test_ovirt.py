@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec import UNSET
 
 from blixard.foreign_vms import conversion, detect
 from blixard.foreign_vms.machine import CHIPSET_DIFFERENCE
@@ -47,10 +46,10 @@ EXPORT = f"""<ovf:Envelope>
 </VirtualSystem></ovf:Envelope>"""
 
 
-def convert(old: str = "", new: str = "", level: int = 19) -> tuple[VmSpec, str]:
+def convert(old: str = "", new: str = "") -> tuple[VmSpec, str]:
     assert old in EXPORT
     machine = detect.read(EXPORT.replace(old, new).encode())
-    spec = conversion.spec_for(machine, "ledger", (), level)
+    spec = conversion.spec_for(machine, "ledger", ())
     return spec, "\n".join(conversion.differences(machine, spec, BootState()))
 
 
@@ -94,10 +93,3 @@ def test_serial_number_policies() -> None:
     assert convert("Policy>2", "Policy>1")[0].smbios_serial == VM_ID
     spec, warnings = convert("Policy>2", "Policy>0")
     assert not spec.smbios_serial and "set smbios_serial" in warnings
-
-
-def test_cluster_that_is_being_upgraded_imports_without_the_new_settings() -> None:
-    spec, warnings = convert(level=18)
-    assert (spec.generation_id, spec.smbios_uuid, spec.disks[0].bus) == (False, "", UNSET)
-    for lost in (VM_ID, "serial number", "no generation ID", "scsi instead of virtio"):
-        assert lost in warnings

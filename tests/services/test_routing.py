@@ -14,9 +14,8 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.platform import PlatformWish
 from blixard.model.replicated import commands as c
-from blixard.model.vm import Autostart, DesiredState, NicSpec, Power, VmSpec, WaitCondition
+from blixard.model.vm import DesiredState, Power, VmSpec, WaitCondition
 from blixard.schema.methods import Effect
 from blixard.services.base.call import Call
 from blixard.services.routing import Router
@@ -68,41 +67,6 @@ async def test_leader_places_a_vm_whichever_node_receives_the_call(both: Pair) -
         assert isinstance(reply, r.VmReply)
         assert reply.vm is not None
         assert reply.vm.node == node, "each has the image now, and the called node wins no tie"
-
-
-@pytest.mark.parametrize(
-    ("key", "request_", "field"),
-    [
-        ("VmService/MigrateVm", r.MigrateVmRequest(vm_name="web"), ""),
-        (
-            "VmService/UpdateVm",
-            r.UpdateVmRequest(spec=VmSpec(name="web"), platform=PlatformWish.CURRENT),
-            "platform",
-        ),
-        (
-            "VmService/CreateVm",
-            r.CreateVmRequest(spec=VmSpec(name="a", image="b", autostart=Autostart.NEVER)),
-            "spec.autostart",
-        ),
-        (
-            "VmService/CreateVm",
-            r.CreateVmRequest(
-                spec=VmSpec(name="a", image="b", nics=(NicSpec("nat", address="192.168.147.9"),))
-            ),
-            "spec.nics[0].address",
-        ),
-    ],
-)
-async def test_leader_of_an_older_version_is_not_sent_unknown_methods_or_fields(
-    both: Pair, key: str, request_: Value, field: str
-) -> None:
-    """An older leader would reject the method, or silently ignore the field."""
-    both.nodes[1].wire.serve(older := ScriptedDispatcher())
-    machine = both.first.pipeline._node_ctx.state_machine
-    machine.state = changed(machine.state, level=8)
-    with pytest.raises(BlixardError, match="install this version on each node") as caught:
-        await both.routers[2].unary(both.first._call(key, request_))
-    assert (caught.value.field, older.calls) == (field, [])
 
 
 async def test_node_of_a_new_volume_does_not_depend_on_the_called_node(both: Pair) -> None:

@@ -27,7 +27,6 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.revisions import content_revision, quota_revision
 from blixard.state.access import extra_quotas, quotas
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 
 _METHOD_PERMISSIONS = {method.key: method.permission for method in METHODS}
 
@@ -50,12 +49,9 @@ class PolicyService:
     async def set_policy(self, ctx: CallContext, request: r.SetPolicyRequest) -> r.PolicyReply:
         """Validate and store a policy. Storing the same text again changes nothing."""
         await in_thread(lambda: cedar.check(request.text, _METHOD_PERMISSIONS))
-        level = await in_thread(lambda: cedar.required_level(request.text, _METHOD_PERMISSIONS))
         record = PolicyRecord(name=request.name, text=request.text)
 
         def decide(state: ClusterState) -> Decision:
-            if reason := level_blocker(state, level):
-                raise BlixardError(Code.FAILED_PRECONDITION, reason, field="text")
             old = state.policies.get(request.name)
             same = old is not None and old.text == request.text
             before = old.text if old and request.expect_revision else UNSET
@@ -96,12 +92,9 @@ class QuotaService:
         """Replace a tenant's limits."""
 
         def decide(state: ClusterState) -> Decision:
-            if request.tenant == quotas.DEFAULT_QUOTA_TENANT:
-                ctx.check_level(c.DEFAULT_QUOTA_LEVEL)
             quota = QuotaRecord(tenant=request.tenant, limits=request.limits)
             backup_limits = request.backup_limits or quotas.backup_limits(state, request.tenant)
             if backup_limits != BackupAmounts():
-                ctx.check_level(c.INTEGRITY_LEVEL)
                 quota = replace(quota, backup_limits=backup_limits)
             extra_limits = request.extra_limits or quotas.extra_limits(state, request.tenant)
             if extra_limits != ExtraAmounts():

@@ -5,7 +5,6 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import invalid
-from blixard.model.replicated.commands import SESSIONS_LEVEL
 from blixard.model.requests import policies as g
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
@@ -98,7 +97,6 @@ RPCS = (
         r.CreateSignInLinkRequest,
         sign_in_links.create_sign_in_link,
         {**SECRET, "tenants": _TENANTS, "valid_for_seconds": seconds(r.LINK_SECONDS_MAX)},
-        level=SESSIONS_LEVEL,
     ),
     Rpc(r.ListSessionsRequest, sign_in_links.list_sessions),
     Rpc(g.ListPoliciesRequest, _policies.list_policies),

@@ -32,7 +32,6 @@ from blixard.services.access.oidc_provider import OidcProvider
 from blixard.services.access.sign_in_links import within_lifetime_of
 from blixard.services.base.node_context import NodeContext
 from blixard.state.access.sessions import has_ended
-from blixard.state.feature_levels import level_blocker
 
 FAILURES_PER_SECOND, FAILURES_AT_ONCE = 1, 20
 """The rate limit for failed sign-in attempts from one address."""
@@ -216,10 +215,6 @@ class SignIn:
         if reason := self._readiness():
             raise BlixardError(
                 Code.UNAVAILABLE, f"not ready: {reason}", retry_after=1.0, reason=Reason.NOT_READY
-            )
-        if reason := level_blocker(self._node_ctx.state, c.SESSIONS_LEVEL):
-            raise BlixardError(
-                Code.FAILED_PRECONDITION, f"{reason}. Until then, sign in with an API token"
             )
         try:
             async with asyncio.timeout(_TIMEOUT_SECONDS):

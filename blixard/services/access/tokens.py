@@ -13,7 +13,6 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.levels import ISSUER_LEVEL
 from blixard.model.replicated.records import TokenRecord
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security.caller_certificate import key_sha256
@@ -41,15 +40,6 @@ class TokenService:
             csr = read_request(request.certificate_request.encode())
             if key_sha256(csr.key) != request.secret_sha256:
                 raise invalid("secret_sha256", "does not match the key in the certificate request")
-            if ctx.node_ctx.state.level < c.TENANTS_LEVEL:
-                raise BlixardError(
-                    Code.FAILED_PRECONDITION,
-                    "some nodes do not support client certificates: install this version on every "
-                    "node",
-                )
-        if request.delegated:
-            ctx.check_level(c.TEAMS_LEVEL)
-        names_ca = csr is not None and ctx.node_ctx.state.level >= ISSUER_LEVEL
         record = TokenRecord(
             id=request.id,
             name=request.name,
@@ -59,13 +49,13 @@ class TokenService:
             created_at_ms=now_ms,
             expires_at_ms=now_ms + request.ttl_seconds * 1000 if request.ttl_seconds else 0,
             delegated=request.delegated or UNSET,
-            ca_sha256=ctx.node_ctx.ca_sha256 if names_ca else UNSET,
+            ca_sha256=UNSET if csr is None else ctx.node_ctx.ca_sha256,
         )
 
         def decide(state: ClusterState) -> Decision:
             new = delegation.scope_new_token(state, ctx.call.principal, record, now_ms)
-            # Check here that the name is free. The state machine skips that check while the cluster
-            # still has nodes of older versions.
+            # The state machine checks the name too, but its message may describe a token that the
+            # caller cannot see.
             try:
                 check_name(state.tokens.values(), new.name, now_ms)
             except Refused as refused:

@@ -12,10 +12,10 @@ from functools import partial
 from heapq import heapify, heappop, heappush
 
 from blixard.model import requests as r
-from blixard.model.audit import DENIED, AuditEvent
+from blixard.model.audit import AuditEvent
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.services.audit.search import limit_of, matches
+from blixard.services.audit.search import limit_of
 
 UNREAD_METHOD = "unread"
 """The method name of the placeholder event for a node that did not respond."""
@@ -51,13 +51,8 @@ async def merge_events(
 
     async def next_remote_event(node: str, items: ReplyStream) -> AuditEvent | None:
         try:
-            while True:
-                async with asyncio.timeout(EVENT_TIMEOUT_SECONDS):
-                    event = await _next_event(items)
-                # Filter again here. A node of an older version ignores most of the request's
-                # filters, and sends changes as well as denials.
-                if event is None or (event.chain == DENIED and matches(event, request)):
-                    return event
+            async with asyncio.timeout(EVENT_TIMEOUT_SECONDS):
+                return await _next_event(items)
         except (BlixardError, TimeoutError) as error:
             code = error.code if isinstance(error, BlixardError) else Code.UNAVAILABLE
             unread.append(placeholder_event(node, code))
@@ -68,8 +63,7 @@ async def merge_events(
             await stack.enter_async_context(aclosing(items))
         readers: list[_Reader] = [partial(_next_event, local)]
         readers += [partial(next_remote_event, node, items) for node, items in remote.items()]
-        merge = _newest_first if request.newest_first else _oldest_first
-        events = await stack.enter_async_context(aclosing(merge(readers, limit_of(request))))
+        events = await stack.enter_async_context(aclosing(_merged(readers, request)))
         async for event in events:
             yield r.ListAuditEventsReply(event=event)
     for event in unread:
@@ -81,35 +75,22 @@ async def _first_events(readers: Sequence[_Reader]) -> list[AuditEvent | None]:
     return [await readers[0](), *await asyncio.gather(*(read() for read in readers[1:]))]
 
 
-async def _oldest_first(readers: Sequence[_Reader], limit: int | None) -> _Events:
+async def _merged(readers: Sequence[_Reader], request: r.ListAuditEventsRequest) -> _Events:
+    """Merge readers whose events are already in the requested order."""
+    sign, limit = -1 if request.newest_first else 1, limit_of(request)
     first, count = await _first_events(readers), 0
-    heap = [(event.at_ms, source, event) for source, event in enumerate(first) if event]
+    heap = [
+        (sign * event.at_ms, sign * source, source, event)
+        for source, event in enumerate(first)
+        if event
+    ]
     heapify(heap)
     while heap and count != limit:
-        _, source, event = heappop(heap)
+        *_, source, event = heappop(heap)
         yield event
         count += 1
         if (next_event := await readers[source]()) is not None:
-            heappush(heap, (next_event.at_ms, source, next_event))
-
-
-async def _newest_first(readers: Sequence[_Reader], limit: int | None) -> _Events:
-    """Yield the newest `limit` events, newest first.
-
-    Every reader is read to its end, because a node of an older version sends all its events, oldest
-    first.
-    """
-    newest: list[tuple[int, int, int, AuditEvent]] = []
-    for source, first in enumerate(await _first_events(readers)):
-        event = first
-        while event is not None:
-            chain = 2 * source + (event.chain == DENIED)
-            heappush(newest, (event.at_ms, chain, event.sequence, event))
-            if limit is not None and len(newest) > limit:
-                heappop(newest)
-            event = await readers[source]()
-    for *_, newer in sorted(newest, reverse=True):
-        yield newer
+            heappush(heap, (sign * next_event.at_ms, sign * source, source, next_event))
 
 
 async def _next_event(items: ReplyStream) -> AuditEvent | None:

@@ -23,7 +23,6 @@ from blixard.model import requests as r
 from blixard.model.backup_findings import drill_finding
 from blixard.model.drill import (
     DEFAULT_TIMEOUT_SECONDS,
-    DRILLS_LEVEL,
     DrillOrigin,
     DrillResult,
     check_digests,
@@ -34,7 +33,7 @@ from blixard.model.operation import OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.schedule import MESSAGE_MAX
-from blixard.model.vm import GUEST_NETWORK_LEVEL, Power, WaitCondition
+from blixard.model.vm import Power, WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun, until_begun
 from blixard.scheduler.backup.drills import passed_result, temporary_spec
@@ -75,7 +74,6 @@ class DrillService:
     ) -> r.OperationReply:
         """Start a restore drill, and return its operation. A dry run's operation has no ID."""
         node_ctx = ctx.node_ctx
-        ctx.check_level(DRILLS_LEVEL)
         if (outcome := ctx.stored_outcome()) is not None:
             record = node_ctx.state.backup_operations.get(outcome.key)
         else:
@@ -112,15 +110,14 @@ class _DrillPlan(RestorePlan):
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         body = super().decide(state, stored)
         names = (disk.volume for disk in body.vm.spec.disks)
+        # With its own MAC addresses, a guest without a seed finds the settings on its disk.
+        pairs = zip(body.vm.spec.nics, self.spec.nics, strict=True)
         origin = replace(
-            self._origin, volumes=dict(zip(names, self._original_volumes, strict=True))
+            self._origin,
+            volumes=dict(zip(names, self._original_volumes, strict=True)),
+            macs={new.mac: old.mac for new, old in pairs},
         )
-        spec = body.vm.spec
-        if state.level >= GUEST_NETWORK_LEVEL:
-            # With its own MAC addresses, a guest without a seed finds the settings on its disk.
-            pairs = zip(spec.nics, self.spec.nics, strict=True)
-            origin = replace(origin, macs={new.mac: old.mac for new, old in pairs})
-            spec = replace(spec, cloud_init_seed=self.spec.cloud_init_seed)
+        spec = replace(body.vm.spec, cloud_init_seed=self.spec.cloud_init_seed)
         # A home node would keep capacity reserved for the VM.
         return replace(body, vm=replace(body.vm, spec=spec, drill=origin, home=UNSET))
 

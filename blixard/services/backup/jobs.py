@@ -1,7 +1,7 @@
 """Lists the running backups and restores.
 
-A job is a view of an operation's work. All nodes are asked, because a node knows its own work also
-at feature levels without operations.
+A job is a view of an operation's work. All nodes are asked, because only the node that does the
+work knows its current progress.
 """
 
 from __future__ import annotations

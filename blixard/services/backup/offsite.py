@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import offsite as o
@@ -53,7 +52,7 @@ async def set_offsite_copy(
         if old is not None and old.spec == spec:
             return Decision(body=None)
         revision = 0 if old is None else old.revision
-        author = ctx.call.principal.encode() if state.level >= o.OFFSITE_AUTHOR_LEVEL else UNSET
+        author = ctx.call.principal.encode()
         return Decision(body=o.PutOffsiteCopy(spec=spec, expect_revision=revision, author=author))
 
     if request.dry_run:

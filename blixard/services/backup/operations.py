@@ -9,16 +9,11 @@ from typing import Any, NamedTuple, TypeVar
 
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, OperationState
-from blixard.model.replicated.backup_operations import (
-    BACKUP_OPERATIONS_LEVEL,
-    BackupOperationRecord,
-)
+from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun, follow, until_begun
 from blixard.services.base.context import CallContext
-from blixard.state.feature_levels import level_blocker
 
 ItemT = TypeVar("ItemT", r.BackupVmProgress, r.RestoreVmProgress, r.RestoreVmDiskProgress)
 
@@ -50,12 +45,6 @@ class RestoreSteps(NamedTuple):
         return cls(
             begin, run.on_progress, partial(run.advance, OperationState.COMPLETING), is_cancelled
         )
-
-
-def check_detach(ctx: CallContext, *, detach: bool) -> None:
-    """Refuse `detach` while some nodes do not know backup operations."""
-    if detach and (reason := level_blocker(ctx.node_ctx.state, BACKUP_OPERATIONS_LEVEL)):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="detach")
 
 
 def call_key(ctx: CallContext) -> str:

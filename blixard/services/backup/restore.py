@@ -23,8 +23,6 @@ from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.operation import OperationKind
-from blixard.model.replicated.backup_commands import BACKUPS_LEVEL
-from blixard.model.replicated.commands import POOL_RESTORES_LEVEL
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.syntax.validate import shown
@@ -38,7 +36,6 @@ from blixard.services.backup.live_restore import LiveRestore
 from blixard.services.backup.operations import (
     RestoreSteps,
     call_key,
-    check_detach,
     progress_items,
     restore_record,
 )
@@ -81,8 +78,6 @@ class RestoreService:
             vm = created_vm(ctx.node_ctx, stored_outcome, request.new_name or request.name)
             yield r.RestoreVmProgress(vm=vm, backup=stored_outcome.memo.decode())
             return
-        ctx.check_level(POOL_RESTORES_LEVEL if request.pool else BACKUPS_LEVEL)
-        check_detach(ctx, detach=request.detach)
         if request.live and request.power is None:
             request = replace(request, power=Power.RUNNING)
         target = (

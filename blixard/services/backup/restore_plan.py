@@ -113,7 +113,7 @@ class RestorePlan:
             replaced_vm=old,
             requested=self._request.pool,
         )
-        self._fix_disk_pools(state, (pools.spec.pool, *pools.volume_pools))
+        self._fix_disk_pools((pools.spec.pool, *pools.volume_pools))
         names = {disk.volume for disk in adapted.spec.disks}
         old_volumes = () if old is None else [disk.volume for disk in old.spec.disks]
         replaced_volumes = tuple(state.volumes[name].uuid for name in old_volumes if name in names)
@@ -194,11 +194,9 @@ class RestorePlan:
         source = state.vms.get(self.backup.uuid)
         return self._body.layout() or (source.layout or None if source else None)
 
-    def _fix_disk_pools(self, state: ClusterState, chosen: tuple[str, ...]) -> None:
+    def _fix_disk_pools(self, chosen: tuple[str, ...]) -> None:
         if not self.disk_pools:
-            self.disk_pools = (
-                chosen if state.level >= c.POOL_RESTORES_LEVEL else ("",) * len(chosen)
-            )
+            self.disk_pools = chosen
         elif any(self.disk_pools) and chosen != self.disk_pools:
             message = "the disks' pools changed or became unusable during the restore: try again"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="pool")

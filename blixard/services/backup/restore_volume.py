@@ -32,7 +32,6 @@ from blixard.reconcile.backup.operations import OperationRun
 from blixard.services.backup.operations import (
     RestoreSteps,
     call_key,
-    check_detach,
     progress_items,
     restore_record,
 )
@@ -77,8 +76,6 @@ class VolumeRestoreService:
                 backup=stored_outcome.memo.decode(),
             )
             return
-        ctx.check_level(c.INTEGRITY_LEVEL)
-        check_detach(ctx, detach=request.detach)
         ctx, backup, warnings, _ = await select_backup(
             ctx, request.store, request.name, request.backup, tenant=request.tenant
         )
@@ -119,8 +116,6 @@ class VolumeRestoreService:
             await refresh_lost_disks(node_ctx.backup_ports, attached_vm)
         if (lost := _lost_volume(node_ctx, request.volume)) is not None and not request.pool:
             pool = lost.location.pool
-        if pool:
-            ctx.check_level(c.POOL_RESTORES_LEVEL)
         async with (
             node_ctx.backup_ports.bulk.job(JobKind.RESTORE),
             node_ctx.backups.open_store(backup.store) as handle,

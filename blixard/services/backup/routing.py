@@ -10,8 +10,6 @@ from typing import Any
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.recovery_point import RECOVERY_POINTS_LEVEL
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.fencing import is_reachable
@@ -30,8 +28,7 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
     if isinstance(request, r.RestoreVmRequest) and request.replace:
         old = state.vm(request.new_name or request.name)
         if old is not None and request.host_is_off:
-            usable = request.node in state.nodes and state.level >= INTEGRITY_LEVEL
-            return request.node if usable else local_node
+            return request.node if request.node in state.nodes else local_node
         if old is not None and not unreachable_reason(state, old.node):
             return old.node
         # If the VM's node is unreachable, the call runs on the node chosen below. That node returns
@@ -39,8 +36,6 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
     if request.node:
         requested_node: str = request.node
         return requested_node if requested_node in state.nodes else local_node
-    if isinstance(request, r.ListRecoveryPointsRequest) and state.level < RECOVERY_POINTS_LEVEL:
-        return local_node  # the VM's node may not know the method yet
     vm = state.vm(request.name)
     return local_node if vm is None or unreachable_reason(state, vm.node) else vm.node
 

@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.drill import DRILLS_LEVEL
-from blixard.model.offsite import OFFSITE_LEVEL
 from blixard.model.recovery_point import SEARCH_SECONDS_MAX
-from blixard.model.replicated import commands as c
-from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
@@ -95,7 +91,6 @@ RPCS = (
             "volume": optional(VM_NAME),
         },
         check=check_restore_target,
-        level=c.INTEGRITY_LEVEL,
     ),
     Rpc(
         r.DrillVmBackupRequest,
@@ -107,43 +102,25 @@ RPCS = (
             "backup": optional(BACKUP_ID),
             "pool": optional(VM_NAME),
         },
-        level=DRILLS_LEVEL,
     ),
-    Rpc(
-        r.BrowseVmBackupRequest,
-        single_files.browse_vm_backup,
-        _FILE,
-        level=c.ENCRYPTED_BACKUPS_LEVEL,
-    ),
-    Rpc(
-        r.ReadVmBackupFileRequest,
-        single_files.read_vm_backup_file,
-        _FILE,
-        level=c.ENCRYPTED_BACKUPS_LEVEL,
-    ),
+    Rpc(r.BrowseVmBackupRequest, single_files.browse_vm_backup, _FILE),
+    Rpc(r.ReadVmBackupFileRequest, single_files.read_vm_backup_file, _FILE),
     Rpc(
         r.SetOffsiteCopyRequest,
         offsite.set_offsite_copy,
         {"spec": offsite_checks.OFFSITE_COPY, "update_mask": offsite_checks.MASK},
-        level=OFFSITE_LEVEL,
     ),
     Rpc(r.ListOffsiteCopiesRequest, offsite.list_offsite_copies),
-    Rpc(r.StartOffsiteCopyRequest, offsite.start_offsite_copy, NAME, level=OFFSITE_LEVEL),
-    Rpc(r.DeleteOffsiteCopyRequest, offsite.delete_offsite_copy, NAME, level=OFFSITE_LEVEL),
+    Rpc(r.StartOffsiteCopyRequest, offsite.start_offsite_copy, NAME),
+    Rpc(r.DeleteOffsiteCopyRequest, offsite.delete_offsite_copy, NAME),
     Rpc(
         r.SetBackupScheduleRequest,
         schedules.set_backup_schedule,
         {**OWNER, "spec": schedule_checks.SCHEDULE, "update_mask": schedule_checks.MASK},
-        level=SCHEDULES_LEVEL,
     ),
     Rpc(r.GetBackupScheduleRequest, schedules.get_backup_schedule, NAME),
     Rpc(r.ListBackupSchedulesRequest, schedules.list_backup_schedules, {**OWNER, **PAGE_RULES}),
-    Rpc(
-        r.DeleteBackupScheduleRequest,
-        schedules.delete_backup_schedule,
-        NAME | OWNER,
-        level=SCHEDULES_LEVEL,
-    ),
+    Rpc(r.DeleteBackupScheduleRequest, schedules.delete_backup_schedule, NAME | OWNER),
     Rpc(
         r.PruneBackupScheduleRequest,
         schedules.prune_backup_schedule,

@@ -22,7 +22,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import backup_resource, resource_of
 
 _UNKNOWN_ADMIN = Principal(kind="token", name="(unknown)", role=Role.ADMIN)
-"""Stands in for the author of an off-site copy from before OFFSITE_AUTHOR_LEVEL."""
+"""Stands in for the author of an off-site copy whose record names none."""
 
 
 class SchedulePolicies:

@@ -13,12 +13,9 @@ from blixard.aiokit.pacing import compute
 from blixard.backups.catalog import delete_backups, list_backups, with_verdicts
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
-from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import (
-    SCHEDULES_LEVEL,
     BackupSchedule,
     BackupScheduleSpec,
     DropSchedule,
@@ -66,9 +63,6 @@ async def set_backup_schedule(
     A change makes the caller the schedule's author. Scheduled backups are authorized as if the
     author had requested them.
     """
-    ctx.check_level(SCHEDULES_LEVEL)
-    if request.spec.drill:
-        ctx.check_level(DRILLS_LEVEL)
     name, mask = request.spec.name, request.update_mask
     given = await in_thread(lambda: normalize_spec(request.spec))
     existing = ctx.node_ctx.state.schedules.get(name)
@@ -87,7 +81,7 @@ async def set_backup_schedule(
             return Decision(body=None)
         author, revision = ctx.call.principal.encode(), 0 if old is None else old.revision
         body = PutSchedule(spec=spec, tenant=tenant, author=author, expect_revision=revision)
-        if old is None and state.level >= INTEGRITY_LEVEL:
+        if old is None:
             body = replace(body, uuid=generate_uuid(ctx.node_ctx.random))
         return Decision(body=body)
 

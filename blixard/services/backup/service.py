@@ -20,9 +20,8 @@ from blixard.backups.pins import pinned_error
 from blixard.backups.verifying import Verifier
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups
-from blixard.model.replicated.commands import ENCRYPTED_BACKUPS_LEVEL
-from blixard.model.restore_pause import INCARNATIONS_LEVEL, RaiseIncarnation
+from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.restore_pause import RaiseIncarnation
 from blixard.model.syntax import request_id
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.reconcile.backup.backup_operation import backup_record, run_backup
@@ -40,7 +39,7 @@ from blixard.services.backup.access import (
     with_unreadable,
 )
 from blixard.services.backup.lock_release import release_locked
-from blixard.services.backup.operations import check_detach, progress_items
+from blixard.services.backup.operations import progress_items
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.replication.recovery_points import check_backup_deletion
@@ -58,8 +57,6 @@ async def backup_vm(
     The backup ID is derived from the request ID, so that a retry finds the same backup.
     """
     node_ctx, call_id = ctx.node_ctx, ctx.call.request_id
-    ctx.check_level(BACKUPS_LEVEL)
-    check_detach(ctx, detach=request.detach)
     id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
     if ctx.stored_outcome() is not None:
         listing = await find_backups(node_ctx.backups, request.store, lambda label: label.id == id_)
@@ -154,7 +151,6 @@ async def delete_vm_backups(
 
     A retry finishes an interrupted deletion.
     """
-    ctx.check_level(BACKUPS_LEVEL)
     store, listing = ctx.node_ctx.backups.resolve_name(request.store), BackupListing((), {})
     if request.backups:
         listing = await resolve_backups(ctx, store, request.name, request.backups)
@@ -213,15 +209,11 @@ async def init_vm_backup_store(
 ) -> r.InitVmBackupStoreReply:
     """Initialize a configured directory as a backup store."""
     check_local_node(ctx)
-    ctx.check_level(BACKUPS_LEVEL)
     stores = ctx.node_ctx.backups
     name = stores.resolve_name(request.store)
-    if name in stores.keys:
-        ctx.check_level(ENCRYPTED_BACKUPS_LEVEL)
     if changed := await stores.initialise(name):
         await ctx.commit_preliminary(_audit_command("initialised", name, []))
     if request.take_over and (newer := await stores.newer_incarnation(name)):
-        ctx.check_level(INCARNATIONS_LEVEL)
         await ctx.commit_preliminary(RaiseIncarnation(above=newer))
         changed = True
     return r.InitVmBackupStoreReply(store=await stores.describe(name), changed=changed)

@@ -12,7 +12,6 @@ from blixard.backups.packs import CorruptDataError
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import NoteVmBackups
-from blixard.model.replicated.commands import ENCRYPTED_BACKUPS_LEVEL
 from blixard.model.vm_backup import VmBackup
 from blixard.services.backup.selection import (
     damaged_backup_error,
@@ -56,7 +55,6 @@ async def read_vm_backup_file(
 
     For a directory, the content is an archive of the directory.
     """
-    ctx.check_level(ENCRYPTED_BACKUPS_LEVEL)
     ctx, backup, warnings, _ = await select_backup(ctx, request.store, request.name, request.backup)
     action = f"read {request.disk}:{request.partition or ''}:{request.path}"
     await ctx.commit_preliminary(

@@ -23,9 +23,6 @@ from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequ
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 
-REVISIONS_LEVEL = 19
-"""Feature level from which every node checks the `expect_revision` of a request."""
-
 _RECORDS: Mapping[type, Callable[[ClusterState, str], Any]] = {
     r.ApplyVmRequest: lambda state, name: state.vm(name),
     r.UpdateVmRequest: lambda state, name: state.vm(name),
@@ -46,7 +43,8 @@ def content_revision(*settings: object) -> int:
 def quota_revision(state: ClusterState, tenant: str) -> int:
     """Return the revision of the limits that apply to a tenant."""
     limits = quotas.limits(state, tenant, state.level)
-    extra = {quotas.extra_limits(state, tenant)} - {ExtraAmounts()}  # Older nodes must agree.
+    # Unset extra limits are left out, as in 0.19.0: all nodes must compute the same revision.
+    extra = {quotas.extra_limits(state, tenant)} - {ExtraAmounts()}
     return content_revision(limits, quotas.backup_limits(state, tenant), *extra)
 
 

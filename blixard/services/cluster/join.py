@@ -14,7 +14,6 @@ from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import (
     MEMBER_ID_MAX,
-    REPLACEMENT_LEVEL,
     MemberPaths,
     MemberRecord,
     MemberRole,
@@ -30,7 +29,6 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ports import ClusterSwitch
 from blixard.services.cluster.replacement import check_replaceable
 from blixard.services.replication.last_copies import check_before_leaving
-from blixard.services.validation.version_gate import check_levels
 from blixard.services.views.members import address_view
 from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
@@ -59,7 +57,6 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         _check_renewal_token(ctx)
     try:
         peer_id = _validate_join(node_ctx, request)
-        check_levels(node_ctx.state, request, 0)
         await in_thread(
             partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx))
         )
@@ -93,8 +90,7 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         body = c.AdmitMember(member=member, level=request.level, enrolment=ctx.call.principal.name)
         return Decision(body=body, memo=str(member.id).encode())
 
-    is_relayed = request.relay_connected and node_ctx.state.level >= c.RELAY_LEVEL
-    if request.shows and not is_relayed and ctx.stored_outcome() is None:
+    if request.shows and not request.relay_connected and ctx.stored_outcome() is None:
         ctx.dry_run(decide(node_ctx.state).body)
         if problem := await node_ctx.cluster_ports.check_reachable(request.address, request.shows):
             raise BlixardError(
@@ -140,7 +136,7 @@ def _storage_to_scan(
     state: ClusterState, request: r.JoinClusterRequest
 ) -> tuple[str, ...] | UnsetType:
     """Return the storage in which a joining host can have data from an earlier membership."""
-    if state.level < REPLACEMENT_LEVEL or request.witness:
+    if request.witness:
         return UNSET
     local = (pool for pool in state.pools.values() if not pool.spec.shared)
     return ("", *sorted(pool.id for pool in local if pool.spec.includes(request.name)))
@@ -198,8 +194,8 @@ async def _renew_with_token(
 ) -> r.JoinClusterReply:
     """Issue a certificate without the cluster's secrets, which the member already has.
 
-    A node that was off during an upgrade holds the cluster at its old feature level, so the token
-    is spent with a command that all levels have.
+    A node that was off during an upgrade keeps the upgrade from finishing, so a renewal must work
+    without any new feature.
     """
     await ctx.commit(lambda _: Decision(body=c.RevokeEnrolment(id=ctx.call.principal.name)))
     issued = await _issue_certificate(ctx.node_ctx, request.certificate_request, member)
@@ -350,7 +346,7 @@ def _member_paths(
 
     :raises BlixardError: ALREADY_EXISTS if another member has the same peer ID.
     """
-    if state.level < c.RELAY_LEVEL or not peer_id:
+    if not peer_id:
         return UNSET
     for member in state.members.values():
         if member.peer_id == peer_id and member.name != request.name:

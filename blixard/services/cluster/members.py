@@ -17,7 +17,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import REPLACEMENT_LEVEL, MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import no_quorum_reason
 from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import replica_warnings
@@ -119,16 +119,14 @@ class MemberService:
             await self._demote_for_removal(ctx, request)
 
         def decide(state: ClusterState) -> Decision:
-            reply = _removal_reply(state, request.name)
-            # An older leader, which may get the retry, reads the memo as lines of warnings.
-            is_current = state.level >= REPLACEMENT_LEVEL
-            memo = msgspec.json.encode(reply) if is_current else "\n".join(reply.warnings).encode()
+            memo = msgspec.json.encode(_removal_reply(state, request.name))
             return Decision(body=_removal_commands(state, request)[-1], memo=memo)
 
         outcome = await ctx.commit(decide)
         assert outcome is not None, "decide always returns a command"
         if outcome.memo.startswith(b"{"):
             return msgspec.json.decode(outcome.memo, type=r.MemberReply)
+        # A result that was stored before 0.19.0 has one warning on each line.
         return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
     async def _demote_for_removal(self, ctx: CallContext, request: r.RemoveMemberRequest) -> None:

@@ -40,10 +40,8 @@ async def set_placement_rules(
         given.setdefault("enforced", True)
 
     def decide(state: ClusterState) -> Decision:
-        ctx.check_level(c.PLACEMENT_LEVEL)
         rules = replace(state.placement_rules, **given)
         if rules.balancing != state.placement_rules.balancing:
-            ctx.check_level(c.BALANCING_LEVEL)
             author = ctx.call.principal.encode()
             return Decision(body=c.SetPlacementRules(rules=rules, balancing_author=author))
         same = rules == state.placement_rules
@@ -55,8 +53,6 @@ async def set_placement_rules(
 
 def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
     rules = state.placement_rules
-    if state.level < c.PLACEMENT_LEVEL:  # not enforced until all nodes support the rules
-        rules = replace(rules, enforced=False)
     return r.PlacementRulesReply(
         rules=rules, changed=changed, warnings=tuple(_overcommit_warnings(state, rules))
     )

@@ -32,7 +32,6 @@ async def raise_platform(ctx: CallContext, request: r.RaisePlatformRequest) -> r
     """Give new VMs the newest baseline that all nodes support."""
 
     def decide(state: ClusterState) -> Decision:
-        ctx.check_level(c.PLATFORM_LEVEL)
         newest = platforms.newest_common_platform(state)
         if newest is None:
             raise BlixardError(Code.FAILED_PRECONDITION, platforms.no_platform_reason(state))

@@ -6,11 +6,7 @@ import re
 
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.maintenance import MAINTENANCE_LOCK_LEVEL
 from blixard.model.placement import PlacementRules
-from blixard.model.replicated import commands as c
-from blixard.model.replicated.state_check import STATE_CHECK_LEVEL
-from blixard.model.restore_pause import RESTORE_PAUSE_LEVEL
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
 from blixard.services.base.rpc import Rpc, bound
@@ -72,7 +68,7 @@ _members = MemberService()
 
 RPCS = (
     Rpc(r.GetPlatformRequest, platform.get_platform),
-    Rpc(r.RaisePlatformRequest, platform.raise_platform, level=c.PLATFORM_LEVEL),
+    Rpc(r.RaisePlatformRequest, platform.raise_platform),
     Rpc(r.GetPlacementRulesRequest, placement_rules.get_placement_rules),
     Rpc(
         r.SetPlacementRulesRequest,
@@ -98,28 +94,12 @@ RPCS = (
             "nodes": _NAMES,
             "ttl_seconds": seconds(DAY_SECONDS),
         },
-        level=MAINTENANCE_LOCK_LEVEL,
     ),
-    Rpc(
-        r.RenewMaintenanceLockRequest,
-        maintenance.renew_lock,
-        _LOCK_OWNER,
-        level=MAINTENANCE_LOCK_LEVEL,
-    ),
-    Rpc(
-        r.ReleaseMaintenanceLockRequest,
-        maintenance.release_lock,
-        _LOCK_OWNER,
-        level=MAINTENANCE_LOCK_LEVEL,
-    ),
+    Rpc(r.RenewMaintenanceLockRequest, maintenance.renew_lock, _LOCK_OWNER),
+    Rpc(r.ReleaseMaintenanceLockRequest, maintenance.release_lock, _LOCK_OWNER),
     Rpc(r.GetRestorePauseRequest, get_restore_pause),
-    Rpc(r.SetRestorePauseRequest, set_restore_pause, level=RESTORE_PAUSE_LEVEL),
-    Rpc(
-        r.DeclareLostRequest,
-        declare_lost,
-        {"pools": _NAMES},
-        level=RESTORE_PAUSE_LEVEL,
-    ),
+    Rpc(r.SetRestorePauseRequest, set_restore_pause),
+    Rpc(r.DeclareLostRequest, declare_lost, {"pools": _NAMES}),
     Rpc(r.GetClusterStatusRequest, bound(ClusterService, lambda s: s.get_cluster_status)),
     Rpc(r.HealthCheckRequest, bound(ClusterService, lambda s: s.health_check)),
     Rpc(r.ListNodesRequest, bound(ClusterService, lambda s: s.list_nodes)),
@@ -169,15 +149,9 @@ RPCS = (
         bmcs.set_node_bmc,
         {**NAME, "settings": bmc_checks.SETTINGS, "password": bmc_checks.PASSWORD},
         check=bmc_checks.check_set_request,
-        level=c.HA_LEVEL,
     ),
-    Rpc(r.DeleteNodeBmcRequest, bmcs.delete_node_bmc, NAME, level=c.HA_LEVEL),
-    Rpc(
-        r.CheckNodeBmcRequest,
-        bmcs.check_node_bmc,
-        {**NAME, "timeout_seconds": seconds(600)},
-        level=c.HA_LEVEL,
-    ),
+    Rpc(r.DeleteNodeBmcRequest, bmcs.delete_node_bmc, NAME),
+    Rpc(r.CheckNodeBmcRequest, bmcs.check_node_bmc, {**NAME, "timeout_seconds": seconds(600)}),
     Rpc(r.ListNodeBmcsRequest, bmcs.list_node_bmcs),
     Rpc(r.GetHardwareIdsRequest, bmcs.get_hardware_ids),
     Rpc(r.BackupStateRequest, backup_state),
@@ -185,7 +159,6 @@ RPCS = (
         r.ResyncStateRequest,
         bound(ResyncService, lambda s: s.resync_state),
         {**NAME, "source": VM_NAME},
-        level=STATE_CHECK_LEVEL,
     ),
     Rpc(
         r.ReadStateRequest,

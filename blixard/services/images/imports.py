@@ -20,7 +20,6 @@ from blixard.images.remote.urls import have_same_origin, parse_url
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import ImageFormat, SourceFile
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord
 from blixard.model.syntax import checksums
 from blixard.model.syntax.checksums import Checksums
@@ -219,8 +218,6 @@ class ImageImportService:
     ) -> r.ImageReply:
         if stored.source is not None:
             stored = await self._reuse_existing_content(ctx, request, stored, stored.source)
-        if stored.source is not None:
-            ctx.check_level(c.SOURCE_LEVEL)
         record = image_record(ctx, request, stored)
         same_as = find_same_content(ctx.node_ctx.state, record)
         async with ctx.node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):

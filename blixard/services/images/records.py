@@ -7,7 +7,6 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.formats.manifest import digest_at_level
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -47,19 +46,10 @@ def image_record(
         metadata=request.metadata,
         holders=(ctx.node_ctx.node,),
         tenant=_record_tenant(ctx, request),
-        manifest=recorded_manifest(ctx.node_ctx.state, stored),
+        manifest=stored.manifest_digest or UNSET,
         source=stored.source or UNSET,
-        is_iso=(stored.is_iso and ctx.node_ctx.state.level >= c.INSTALLATION_LEVEL) or UNSET,
+        is_iso=stored.is_iso or UNSET,
     )
-
-
-def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
-    """Return the digest of the image's manifest (its list of chunk hashes) for the record.
-
-    Return UNSET unless all nodes support manifests.
-    """
-    digest = digest_at_level(stored.manifest_digest, state.level)
-    return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
 
 def _record_tenant(
@@ -140,10 +130,8 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
         if same and not is_newly_recognized and set(record.holders) <= set(old.holders):
             return Decision(body=None)
     encoded = b"" if memo is None else msgspec.msgpack.encode(memo)
-    owner: str | UnsetType = UNSET
-    if state.level >= c.TENANTS_LEVEL:
-        owner = record.owner if old is None else old.owner
-        record = replace(record, tenant=record.owner)
+    owner = record.owner if old is None else old.owner
+    record = replace(record, tenant=record.owner)
     return Decision(body=c.PutImage(image=record, owner=owner), memo=encoded)
 
 

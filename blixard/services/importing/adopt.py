@@ -104,9 +104,7 @@ def adopt_vm(
                         else:
                             yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
         final_spec = vm.spec if vm and vm.node else spec
-        differences = conversion.differences(
-            machine, final_spec, extra_disks.boot_state, node_ctx.state.level
-        )
+        differences = conversion.differences(machine, final_spec, extra_disks.boot_state)
         yield r.AdoptProgress(vm=vm, warnings=differences)
 
     return handle

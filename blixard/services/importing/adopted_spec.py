@@ -17,7 +17,7 @@ from blixard.services.importing.vlans import with_vlan_networks
 def spec_of_machine(ctx: CallContext, machine: Machine, name: str) -> VmSpec:
     """Return the closest spec that this cluster can give the original VM."""
     state = ctx.node_ctx.state
-    spec = conversion.spec_for(machine, name, state.macs, state.level)
+    spec = conversion.spec_for(machine, name, state.macs)
     return with_vlan_networks(ctx, machine, identity.without_used_smbios(state, spec))
 
 

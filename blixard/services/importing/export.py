@@ -28,7 +28,6 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.formats import vm_archive as archive
 from blixard.model.formats.boot_state import BootState
 from blixard.model.image import ImageFormat
-from blixard.model.replicated.commands import HARDWARE_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.vm import Firmware
@@ -162,13 +161,8 @@ async def _archive_parts(
 
 
 async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState:
-    """Return the UEFI variables and the TPM state.
-
-    The result is empty while any node runs a Blixard version that cannot import this data.
-    """
+    """Return the UEFI variables and the TPM state."""
     spec = record.spec
-    if node_ctx.state.level < HARDWARE_LEVEL:
-        return BootState()
     file = node_ctx.files.vm(record.uuid).uefi_variables(secure_boot=spec.secure_boot)
     uefi = spec.firmware is Firmware.UEFI
     return BootState(
@@ -180,9 +174,7 @@ async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState
 def _archive_head(
     record: VmRecord, state: BootState, now_ms: int, disk_name: str, disk_sha256: str
 ) -> bytes:
-    # Leave out IP addresses and port forwards, which are specific to this cluster. If the spec uses
-    # only features that older Blixard versions have, `stored_spec` returns it in a form that those
-    # versions can read.
+    # Leave out IP addresses and port forwards, which are specific to this cluster.
     nics = tuple(
         replace(nic, address=msgspec.UNSET, forwards=msgspec.UNSET) for nic in record.spec.nics
     )

@@ -61,10 +61,7 @@ async def import_foreign_vm(
     node_ctx = ctx.node_ctx
     machine = await in_thread(partial(detect.read, description.data, request.root_disk))
     spec = conversion.spec_for(
-        machine,
-        request.name or conversion.name_for(machine),
-        node_ctx.state.macs,
-        node_ctx.state.level,
+        machine, request.name or conversion.name_for(machine), node_ctx.state.macs
     )
     spec = identity.without_used_smbios(node_ctx.state, spec)
     spec = with_vlan_networks(ctx, machine, spec)
@@ -86,7 +83,7 @@ async def import_foreign_vm(
         )
     spec = vm.spec if vm.node else spec
     differences = await in_thread(
-        partial(conversion.differences, machine, spec, extra_disks.boot_state, node_ctx.state.level)
+        partial(conversion.differences, machine, spec, extra_disks.boot_state)
     )
     return r.VmReply(vm=vm, warnings=(*files.warnings(), *checksums.warnings(), *differences))
 

@@ -59,9 +59,7 @@ async def import_live(ctx: CallContext, request: r.AdoptVmRequest) -> r.AdoptPro
         await _check_readable(source, source_vm)
         vm = created_vm(node_ctx, await start.commit(decide, boot_state=boot_state), spec.name)
     # The source's autostart needs no warning, because the lock turns it off.
-    differences = conversion.differences(
-        replace(machine, autostart=False), record.spec, boot_state, node_ctx.state.level
-    )
+    differences = conversion.differences(replace(machine, autostart=False), record.spec, boot_state)
     return r.AdoptProgress(
         vm=vm, warnings=(*warnings, *_snapshot_warnings(source_vm), *differences)
     )

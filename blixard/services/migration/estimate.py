@@ -24,7 +24,6 @@ from blixard.model.operation import (
     Progress,
     ReplicaUse,
 )
-from blixard.model.replicated.commands import COMPRESSION_LEVEL, SNAPSHOT_MIGRATION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests.operation import ReplicaMeasurement
 from blixard.model.vm import Power, SnapshotState
@@ -114,9 +113,9 @@ async def _request_measurement(
     """
     request = r.MeasureVmRequest(name=vm.name)
     if migration is not None:
-        request = replace(request, probe_target=migration.target)
-        if node_ctx.state.level >= COMPRESSION_LEVEL:  # an older node may reject the field
-            request = replace(request, probe_mib_per_second=migration.mib_per_second)
+        request = replace(
+            request, probe_target=migration.target, probe_mib_per_second=migration.mib_per_second
+        )
     try:
         async with asyncio.timeout(MEASURE_TIMEOUT_SECONDS):
             if vm.node == node_ctx.node:
@@ -211,16 +210,11 @@ async def _measure_local_vm(
 
 def _snapshot_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM's snapshots prevent a live migration; '' if they do not."""
-    count = sum(snapshot.state is not SnapshotState.FAILED for snapshot in vm.kept_snapshots)
-    if not count or vm.power is Power.STOPPED:
+    has_snapshots = any(each.state is not SnapshotState.FAILED for each in vm.kept_snapshots)
+    if not has_snapshots or vm.power is Power.STOPPED:
         return ""
-    if state.level >= SNAPSHOT_MIGRATION_LEVEL:
-        kinds = {disk.location.is_shared for disk in pools.disks_of(state, vm)}
-        return MIXED_POOLS if len(kinds) > 1 else ""
-    return (
-        f"it has {count} snapshot{'s' * (count > 1)}, which cannot be live-migrated while a node "
-        "of the cluster runs an older version"
-    )
+    kinds = {disk.location.is_shared for disk in pools.disks_of(state, vm)}
+    return MIXED_POOLS if len(kinds) > 1 else ""
 
 
 def _allocated_bytes(directory: Path, volumes: Iterable[Path]) -> int:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.replicated import commands as c
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import VM_NAME, line
 from blixard.scheduler.drain.batch import CONCURRENCY_MAX
@@ -48,29 +47,19 @@ RPCS = (
         r.CordonNodeRequest,
         drain.cordon_node,
         {**NAME, "reason": line(REASON_MAX), "admitted_vms": VM_NAMES},
-        level=c.PLACEMENT_LEVEL,
     ),
-    Rpc(r.UncordonNodeRequest, drain.uncordon_node, NAME, level=c.PLACEMENT_LEVEL),
+    Rpc(r.UncordonNodeRequest, drain.uncordon_node, NAME),
     Rpc(
-        r.DrainNodeRequest,
-        drain.drain_node,
-        {**NAME, **_BATCH_OPTIONS, "reason": line(REASON_MAX)},
-        level=c.PLACEMENT_LEVEL,
+        r.DrainNodeRequest, drain.drain_node, {**NAME, **_BATCH_OPTIONS, "reason": line(REASON_MAX)}
     ),
-    Rpc(r.ReturnVmsRequest, drain.return_vms, {**NAME, **_BATCH_OPTIONS}, level=c.PLACEMENT_LEVEL),
-    Rpc(
-        r.BalanceClusterRequest,
-        drain.balance_cluster,
-        {**_BATCH_OPTIONS, "moves": SIZE},
-        level=c.PLACEMENT_LEVEL,
-    ),
-    Rpc(r.GetBalancingStatusRequest, balancing.get_balancing_status, level=c.BALANCING_LEVEL),
+    Rpc(r.ReturnVmsRequest, drain.return_vms, {**NAME, **_BATCH_OPTIONS}),
+    Rpc(r.BalanceClusterRequest, drain.balance_cluster, {**_BATCH_OPTIONS, "moves": SIZE}),
+    Rpc(r.GetBalancingStatusRequest, balancing.get_balancing_status),
     Rpc(
         r.MigrateVmRequest,
         operations.migrate_vm,
         {"vm_name": VM_NAME, "target_node_id": optional(VM_NAME)},
         check=_check_migrate,
-        level=c.MOVING_LEVEL,
     ),
     Rpc(
         r.ListOperationsRequest,
@@ -83,7 +72,7 @@ RPCS = (
         {**_OPERATION, "wait_seconds": seconds(WAIT_SECONDS_MAX)},
     ),
     Rpc(r.FollowOperationRequest, operations.follow_operation, _OPERATION),
-    Rpc(r.CancelOperationRequest, operations.cancel_operation, _OPERATION, level=c.MOVING_LEVEL),
+    Rpc(r.CancelOperationRequest, operations.cancel_operation, _OPERATION),
     Rpc(
         r.ResolveOperationRequest,
         operations.resolve_operation,
@@ -94,7 +83,6 @@ RPCS = (
                 "the target"
             ),
         },
-        level=c.MOVING_LEVEL,
     ),
     Rpc(r.AdmitMigrationRequest, operations.admit_migration, _OPERATION),
     Rpc(r.ProbeMigrationRequest, operations.probe_migration),

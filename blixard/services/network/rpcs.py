@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.replicated.commands import NETWORKS_LEVEL
 from blixard.model.syntax.rule import NO_RULE
 from blixard.services.base.rpc import Rpc
 from blixard.services.network import service
@@ -17,14 +16,8 @@ RPCS = (
         service.set_network,
         {"spec": NO_RULE._replace(required=True), "update_mask": networks.MASK},
         check=networks.check_set_network,
-        level=NETWORKS_LEVEL,
     ),
-    Rpc(
-        r.DeleteNetworkRequest,
-        service.delete_network,
-        _NAME | networks.OWNER_OR_ALL,
-        level=NETWORKS_LEVEL,
-    ),
+    Rpc(r.DeleteNetworkRequest, service.delete_network, _NAME | networks.OWNER_OR_ALL),
     Rpc(r.GetNetworkRequest, service.get_network, _NAME),
     Rpc(r.ListNetworksRequest, service.list_networks),
 )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.replicated.notifications import NOTIFICATIONS_LEVEL
 from blixard.services.base.rpc import Rpc
 from blixard.services.notifications import service
 from blixard.services.validation import notifications as checks
@@ -15,19 +14,8 @@ RPCS = (
         service.set_notification_target,
         checks.SET_REQUEST_RULES,
         check=checks.check_set_request,
-        level=NOTIFICATIONS_LEVEL,
     ),
-    Rpc(
-        r.DeleteNotificationTargetRequest,
-        service.delete_notification_target,
-        NAME,
-        level=NOTIFICATIONS_LEVEL,
-    ),
+    Rpc(r.DeleteNotificationTargetRequest, service.delete_notification_target, NAME),
     Rpc(r.ListNotificationTargetsRequest, service.list_notification_targets),
-    Rpc(
-        r.SendTestNotificationRequest,
-        service.send_test_notification,
-        {**NAME, **NODE},
-        level=NOTIFICATIONS_LEVEL,
-    ),
+    Rpc(r.SendTestNotificationRequest, service.send_test_notification, {**NAME, **NODE}),
 )

@@ -38,7 +38,7 @@ async def check_pool_path(
 async def with_checked_paths(ctx: CallContext, pool: Pool, old: PoolSpec | None) -> Pool:
     """Add the results of the nodes that have no report for the planned definition.
 
-    A node that does not reply, for example because of its older version, keeps its entry.
+    A node that does not reply keeps its entry.
     """
     spec, own_name = pool.spec, ctx.node_ctx.node
     is_relaxed = old is not None and spec.plain_directory and not old.plain_directory

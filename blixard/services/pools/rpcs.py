@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.replicated.commands import POOLS_LEVEL, RBD_LEVEL
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
-from blixard.model.replicated.pools import EMPTY_POOLS_LEVEL
 from blixard.model.syntax.rule import NO_RULE
 from blixard.model.syntax.validate import line
 from blixard.services.base.rpc import Rpc
@@ -20,15 +17,9 @@ RPCS = (
         service.set_pool,
         {"spec": NO_RULE._replace(required=True), "update_mask": pools.MASK, "ceph_key": NO_RULE},
         check=pools.check_set_pool,
-        level=POOLS_LEVEL,
     ),
-    Rpc(r.DeletePoolRequest, service.delete_pool, NAME | OWNER_OR_ALL, level=POOLS_LEVEL),
-    Rpc(
-        r.AcceptEmptyPoolRequest,
-        accept_empty.accept_empty_pool,
-        NAME | NODE,
-        level=EMPTY_POOLS_LEVEL,
-    ),
+    Rpc(r.DeletePoolRequest, service.delete_pool, NAME | OWNER_OR_ALL),
+    Rpc(r.AcceptEmptyPoolRequest, accept_empty.accept_empty_pool, NAME | NODE),
     Rpc(r.GetPoolRequest, service.get_pool, NAME),
     Rpc(r.ListPoolsRequest, service.list_pools),
     Rpc(r.ListOrphanedDisksRequest, orphans.list_orphaned_disks, NAME | NODE),
@@ -43,7 +34,6 @@ RPCS = (
             "spec": NO_RULE._replace(required=True),
         },
         check=orphans.check_adopt_disk,
-        level=LOST_DISKS_LEVEL,
     ),
     Rpc(r.CheckPoolPathRequest, path_check.check_pool_path, {"path": pools.SPEC["path"]}),
     Rpc(
@@ -51,6 +41,5 @@ RPCS = (
         ceph_check.check_ceph_pool,
         {"spec": NO_RULE._replace(required=True), "ceph_key": NO_RULE},
         check=pools.check_ceph_request,
-        level=RBD_LEVEL,
     ),
 )

@@ -138,7 +138,7 @@ def _merged(request: r.SetPoolRequest, old: PoolSpec) -> PoolSpec:
     """Return the old definition with the requested fields, in its canonical form."""
     given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
     if not request.update_mask:
-        # A client that predates these fields must not turn secure mode off by omitting them.
+        # Omitting these fields must not turn secure mode off.
         given |= {field: given[field] or getattr(old, field) for field in CEPH_OPTIONS}
     spec = ceph.canonical_spec(replace(old, **given))
     if not (spec.path or spec.is_rbd):

@@ -22,7 +22,7 @@ def dead_paths(facts: Facts) -> Iterator[Problem]:
     """Report each network that has a pair of nodes between which probes are lost.
 
     A loss counts only if the sender has a result for the opposite direction. A sender without a
-    result has an older version, is down or has just started, and may have sent nothing.
+    result is down or has just started, and may have sent nothing.
     """
     results = {node: observed.vxlan_lost_mtus for node, observed in facts.observations.items()}
     losses = [

@@ -11,7 +11,7 @@ from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
+from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
@@ -232,7 +232,7 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
         f"'blixard vm old-disk delete {disk.id}'"
     )
     is_whole = ROOT in disk_pools(state, disk) and not disk.is_damaged
-    if is_whole and disk.vm in state.vms and state.level >= OLD_DISK_RETURN_LEVEL:
+    if is_whole and disk.vm in state.vms:
         # The VM may have failed over again since it left this disk.
         left_at = datetime.fromtimestamp(disk.at_ms / 1000, UTC)
         remedy += (

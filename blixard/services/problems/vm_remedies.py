@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.ha import HaMode
-from blixard.model.replicated.members import REPLACEMENT_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler import faults
@@ -37,7 +36,7 @@ _RECOVERY_PAGE = "docs/operations/recovery.md"
 def for_lost_host(facts: Facts, vm: VmRecord) -> str:
     """Return how to get a VM back, or to finish its deletion, while its node is unreachable."""
     remedy = f"bring back node {vm.node}"
-    if vm.location.pool and not vm.location.is_shared and facts.state.level >= REPLACEMENT_LEVEL:
+    if vm.location.pool and not vm.location.is_shared:
         remedy += f", reinstalled if only pool {vm.location.pool} has survived ({_RECOVERY_PAGE})"
     if vm.moving:
         remedy += f", or end the migration: see 'blixard operation show {vm.moving}'"

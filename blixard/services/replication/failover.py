@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
-from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
+from blixard.model.vm_recovery import VmRecovery
 from blixard.scheduler.faults import vm_fault
 from blixard.scheduler.ha.remedies import can_hand_over, migration_advice
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover
@@ -38,7 +38,6 @@ _memo_decoder = msgspec.msgpack.Decoder(VmRecovery)
 async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.RecoverVmReply:
     """Fail a VM over to a replica node. A dry run stops no guest and proposes nothing."""
     node_ctx = ctx.node_ctx
-    ctx.check_level(RECOVERY_LEVEL)
     if request.keep_disks:
         return await keep_disks(ctx, request)
     if not request.dry_run and (stored_outcome := ctx.stored_outcome()) is not None:

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -65,7 +64,6 @@ async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fe
         if vm.node != node_ctx.node and (outage := unreachable_reason(node_ctx.state, vm.node)):
             raise fencing_required_error(outage, vm.name)
         return None
-    ctx.check_level(INTEGRITY_LEVEL)
     if request.from_node not in {"", vm.node}:
         message = f"VM {vm.name} is on node {vm.node}, not on {request.from_node}"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="from_node")

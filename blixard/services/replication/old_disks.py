@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec import UNSET
 
 from blixard.model import requests as r
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, DeleteOldDisk, OldDisk, OldDiskRecord
+from blixard.model.vm_recovery import DeleteOldDisk, OldDisk, OldDiskRecord
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.base.resources import current_vm
@@ -43,8 +43,7 @@ async def delete_old_disk(
     """Request deletion of an old disk, and wait briefly for it to complete."""
     node_ctx = ctx.node_ctx
     is_confirmed = request.data_lost and not _is_of_hidden_vm(node_ctx.state, request.id)
-    data_lost = is_confirmed and node_ctx.state.level >= OLD_DISK_RETURN_LEVEL
-    body = DeleteOldDisk(id=request.id, data_lost=data_lost or UNSET)
+    body = DeleteOldDisk(id=request.id, data_lost=is_confirmed or UNSET)
     if not is_confirmed and ctx.stored_outcome() is None:
         ctx.dry_run(body)  # A refusal that no override lifts comes first.
         await check_old_disk_deletion(node_ctx, request.id)

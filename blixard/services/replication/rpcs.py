@@ -5,7 +5,6 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import VM_NAME, line
-from blixard.model.vm_recovery import RECOVERY_LEVEL
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc
 from blixard.services.replication import disk_checks, failover, old_disks
@@ -18,7 +17,6 @@ RPCS = (
         r.RecoverVmRequest,
         failover.recover_vm,
         {**NAME, **NODE, **_OLD_DISK, "from_node": optional(VM_NAME)},
-        level=RECOVERY_LEVEL,
     ),
     Rpc(r.CheckVmDisksRequest, disk_checks.check_vm_disks, {**NAME, **_OLD_DISK}),
     Rpc(
@@ -34,6 +32,5 @@ RPCS = (
                 "the old disk's ID, as shown in the list of old disks", line(OPERATION_ID_MAX)
             )
         },
-        level=RECOVERY_LEVEL,
     ),
 )

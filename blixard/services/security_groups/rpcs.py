@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.replicated.commands import SECURITY_GROUPS_LEVEL
 from blixard.model.syntax.rule import NO_RULE, optional
 from blixard.model.syntax.validate import VM_NAME
 from blixard.services.base.rpc import Rpc
@@ -19,14 +18,8 @@ RPCS = (
         service.set_group,
         {"spec": NO_RULE._replace(required=True), "update_mask": MASK, **_TENANT},
         check=check_set_security_group,
-        level=SECURITY_GROUPS_LEVEL,
     ),
-    Rpc(
-        r.DeleteSecurityGroupRequest,
-        service.delete_group,
-        _NAME | _TENANT,
-        level=SECURITY_GROUPS_LEVEL,
-    ),
+    Rpc(r.DeleteSecurityGroupRequest, service.delete_group, _NAME | _TENANT),
     Rpc(r.GetSecurityGroupRequest, service.get_group, _NAME),
     Rpc(r.ListSecurityGroupsRequest, service.list_groups, _TENANT),
 )

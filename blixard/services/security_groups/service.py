@@ -16,7 +16,6 @@ from blixard.model.security_group import (
     SecurityGroup,
     SecurityGroupRecord,
     SecurityGroupSpec,
-    SecurityRule,
     selectors_of,
 )
 from blixard.services.base.context import CallContext, Decision
@@ -124,35 +123,12 @@ def _merged(request: r.SetSecurityGroupRequest, old: SecurityGroupSpec) -> Secur
     given = {field: getattr(request.spec, field) for field in fields}
     for direction in given.keys() & {"ingress", "egress"}:
         given[direction] = normalize_rules(given[direction], f"spec.{direction}")
-        _check_no_dropped_group(getattr(old, direction), given[direction], f"spec.{direction}")
         if set(given[direction]) == set(getattr(old, direction)):
             del given[direction]  # the order of rules has no effect
     if "allowed_addresses" in given:
         given["allowed_addresses"] = normalize_addresses(given["allowed_addresses"] or ()) or UNSET
     spec = replace(old, **given)
     return with_edits(spec, request) if has_edits else spec
-
-
-def _check_no_dropped_group(
-    old: tuple[SecurityRule, ...], new: tuple[SecurityRule, ...], field: str
-) -> None:
-    """Refuse rules that an older client may have widened by reading and writing them back.
-
-    A client before version 0.14.0 drops `group` and `description`, so a request with either field
-    comes from a newer client.
-    """
-    if not any(rule.group for rule in old) or any(rule.group or rule.description for rule in new):
-        return
-    existing = {replace(rule, description=UNSET) for rule in old}
-    for rule in new:
-        if not (rule.address or rule.label or rule in existing):
-            raise BlixardError(
-                Code.FAILED_PRECONDITION,
-                f"the rule {rule.text} allows all addresses, and would replace a rule with a "
-                "group, which clients before version 0.14.0 do not see: upgrade such a client, or "
-                "give the rule a description if the change is intended",
-                field=field,
-            )
 
 
 def _require(state: ClusterState, name: str) -> SecurityGroupRecord:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from blixard.hypervisor.host import nvram_tpm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
-from blixard.model.live_copy import LIVE_COPY_LEVEL, LiveCopyStatus
+from blixard.model.live_copy import LiveCopyStatus
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import Outcome, Restoring
@@ -34,7 +34,6 @@ class LiveCopyStart:
     def __init__(
         self, ctx: CallContext, status: LiveCopyStatus, parameters: Mapping[str, str]
     ) -> None:
-        ctx.check_level(LIVE_COPY_LEVEL)
         self._ctx, self._status, self._parameters = ctx, status, dict(parameters)
         self.id = generate_uuid(ctx.node_ctx.random)
         self.may_be_committed = False

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL
 from blixard.model.syntax.validate import line
 from blixard.services.base.rpc import Rpc
 from blixard.services.unused import adoption, deletion, listing
@@ -13,11 +12,6 @@ _ENTRY = {**NODE, "id": required("the ID of an entry", line(36))}
 
 RPCS = (
     Rpc(r.ListUnusedDataRequest, listing.list_unused_data, {**NODE, "pool": line(63)}),
-    Rpc(
-        r.AdoptUnusedDataRequest,
-        adoption.adopt_unused_data,
-        {**_ENTRY, "new_name": line(63)},
-        level=DESCRIPTIONS_LEVEL,
-    ),
+    Rpc(r.AdoptUnusedDataRequest, adoption.adopt_unused_data, {**_ENTRY, "new_name": line(63)}),
     Rpc(r.DeleteUnusedDataRequest, deletion.delete_unused_data, _ENTRY),
 )

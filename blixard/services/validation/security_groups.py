@@ -17,7 +17,6 @@ from blixard.model.security_group import (
     RULES_MAX,
     SERVICE_PORTS,
     SecurityGroupEntries,
-    SecurityGroupSpec,
     SecurityRule,
 )
 from blixard.model.syntax import validate as v
@@ -69,16 +68,6 @@ def normalize_entries(entries: SecurityGroupEntries | None, field: str) -> Secur
             entries.allowed_addresses, f"{field}.allowed_addresses"
         ),
     )
-
-
-def extended_fields(spec: SecurityGroupSpec) -> Iterator[str]:
-    """Yield the fields of a definition that require `EXTENDED_RULES_LEVEL`."""
-    if spec.allowed_addresses:
-        yield "spec.allowed_addresses"
-    for field, rules in (("spec.ingress", spec.ingress), ("spec.egress", spec.egress)):
-        normal = normalize_rules(rules, field)
-        if any(rule.group or rule.description or rule.protocol not in PROTOCOLS for rule in normal):
-            yield field
 
 
 def normalize_addresses(

@@ -36,14 +36,11 @@ from blixard.model.requests import CreateVmRequest
 from blixard.model.requests.member import ROLE_DRY_RUN_LEVEL
 from blixard.model.restore_pause import INCARNATIONS_LEVEL
 from blixard.model.schedule import BackupScheduleSpec
-from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import CLOUD_INIT_WAIT_LEVEL, VmSpec, WaitCondition
 from blixard.model.vm_fields import required_levels
 from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.model.volume import VOLUME_MOVES_LEVEL
-from blixard.services.base.revisions import REVISIONS_LEVEL
-from blixard.services.validation.security_groups import extended_fields
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 
@@ -75,7 +72,6 @@ _FIELD_LEVELS = {
     "witness": c.HA_LEVEL,
     "deletion_protection": c.DELETION_PROTECTION_LEVEL,
     "pool": c.POOLS_LEVEL,
-    "expect_revision": REVISIONS_LEVEL,
     "wait_for_move": LIVE_CHANGES_LEVEL,
     "detach": BACKUP_OPERATIONS_LEVEL,
 }
@@ -129,8 +125,6 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     spec = getattr(request, "spec", None)
     if isinstance(spec, BackupScheduleSpec) and spec.drill:
         yield "spec.drill", DRILLS_LEVEL
-    if isinstance(spec, SecurityGroupSpec):
-        yield from ((field, c.EXTENDED_RULES_LEVEL) for field in extended_fields(spec))
     if isinstance(request, r.SetPoolRequest) and (request.spec.is_rbd or request.ceph_key):
         yield "spec.driver", c.RBD_LEVEL
     if isinstance(spec, NotificationTargetSpec) and spec.format:

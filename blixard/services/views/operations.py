@@ -82,9 +82,8 @@ def _replica_use(record: OperationRecord) -> ReplicaUse | None:
 def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice | None:
     """Return whether a migration uses QEMU's native TLS or a tunnel through the daemons.
 
-    The record may lack that choice, for example while some nodes run an older version. In that
-    case, return the tunnel if the cluster state rules out native TLS. Otherwise the path is
-    unknown, so return None.
+    If the record lacks that choice, return the tunnel if the cluster state rules out native TLS.
+    Otherwise the path is unknown, so return None.
     """
     if record.data_path is not UNSET:
         return record.data_path

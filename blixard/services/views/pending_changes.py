@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.pending_change import ChangeState, PendingChange
-from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeState
 from blixard.state.activities import vm_activities
@@ -35,8 +34,6 @@ def all_changes(record: VmRecord, state: ClusterState) -> tuple[PendingChange, .
 
 def live_changes(record: VmRecord, state: ClusterState) -> Iterator[PendingChange]:
     """Yield the pending changes that normally take effect within seconds."""
-    if state.level < LIVE_CHANGES_LEVEL:
-        return
     if change := record.live_change:
         work = vm_activities.wait_reason(state, record, Action.APPLY_CHANGE)
         if change.state is ChangeState.APPLYING and work:

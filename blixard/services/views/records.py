@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from blixard.model.cluster import Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
-from blixard.model.replicated.commands import HARDWARE_LEVEL
 from blixard.model.replicated.records import ImageRecord, NodeRecord, TokenRecord, VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.standby import Protect
@@ -49,8 +48,15 @@ from blixard.state.vm.live_copy import describe_live_copy
 from blixard.state.vm.rollbacks import rolled_back_disks
 
 _EMPTY = VmSpec()
+_SHOWN_IF_EMPTY = frozenset(
+    {
+        *("description", "image", "vcpus", "memory_mib", "disk_mib", "hostname", "user_data"),
+        *("network_config", "firmware", "graphics", "max_vcpus", "max_memory_mib", "cdrom"),
+        *("autostart", "autostart_order", "autostart_delay_seconds"),
+    }
+)
 _OMITTED_VALUES = {
-    field.name: field.empty for field in SETTINGS if field.since_level >= HARDWARE_LEVEL
+    field.name: field.empty for field in SETTINGS if field.name not in _SHOWN_IF_EMPTY
 }
 """Maps field names to default values. The YAML omits a listed field that has its default."""
 _POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}

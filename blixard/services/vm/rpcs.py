@@ -5,9 +5,6 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.deleted_vm import RETENTION_SECONDS_MAX
 from blixard.model.errors import invalid
-from blixard.model.live_copy import LIVE_COPY_LEVEL
-from blixard.model.replicated.commands import VM_RETENTION_LEVEL
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.snapshots import DESCRIPTION_MAX
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import NO_RULE, Rule, if_given, optional
@@ -21,7 +18,6 @@ from blixard.model.syntax.validate import (
 )
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_fields import BY_NAME
-from blixard.model.vm_recovery import REBUILD_LEVEL
 from blixard.scheduler.vm.create import check_boot_source
 from blixard.scheduler.vm.update import given_fields
 from blixard.services.base.pages import PAGE_RULES
@@ -158,32 +154,20 @@ RPCS = (
         deleted.list_deleted_vms,
         {**OWNER, **PAGE_RULES, **NODE, "name": optional(VM_NAME)},
     ),
-    Rpc(
-        r.UndeleteVmRequest,
-        deleted.undelete_vm,
-        {**_DELETED_VM, "new_name": optional(VM_NAME)},
-        level=VM_RETENTION_LEVEL,
-    ),
-    Rpc(r.PurgeDeletedVmRequest, deleted.purge_deleted_vm, _DELETED_VM, level=VM_RETENTION_LEVEL),
+    Rpc(r.UndeleteVmRequest, deleted.undelete_vm, {**_DELETED_VM, "new_name": optional(VM_NAME)}),
+    Rpc(r.PurgeDeletedVmRequest, deleted.purge_deleted_vm, _DELETED_VM),
     Rpc(
         r.RebuildVmRequest,
         rebuild_vm,
         {**NAME, "image": IMAGE_REFERENCE, "assumed_disk_mib": optional(VOLUME_SIZE, 0)},
-        level=REBUILD_LEVEL,
     ),
-    Rpc(
-        r.RecreateVmDiskRequest,
-        recreate_vm_disk,
-        {**NAME, "volume": optional(VM_NAME)},
-        level=LOST_DISKS_LEVEL,
-    ),
-    Rpc(r.CancelLiveCopyRequest, cancel_live_copy, NAME, level=LIVE_COPY_LEVEL),
+    Rpc(r.RecreateVmDiskRequest, recreate_vm_disk, {**NAME, "volume": optional(VM_NAME)}),
+    Rpc(r.CancelLiveCopyRequest, cancel_live_copy, NAME),
     Rpc(r.GetVmRetentionRequest, deleted.get_vm_retention),
     Rpc(
         r.SetVmRetentionRequest,
         deleted.set_vm_retention,
         {"seconds": seconds(RETENTION_SECONDS_MAX)},
-        level=VM_RETENTION_LEVEL,
     ),
     Rpc(r.ListVmsRequest, bound(VmService, lambda s: s.list_vms), {**OWNER, **PAGE_RULES}),
     Rpc(r.GetVmStatusRequest, bound(VmService, lambda s: s.get_vm_status), NAME),

@@ -37,9 +37,6 @@ class SnapshotService:
         can be reused.
         """
 
-        if request.disk_only:
-            ctx.check_level(c.SNAPSHOT_DISKS_LEVEL)
-
         def decide(state: ClusterState) -> c.Body | None:
             record = require_undeleted_vm(state, request.name)
             return c.CreateVmSnapshot(

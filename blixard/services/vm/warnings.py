@@ -17,7 +17,6 @@ from blixard.aiokit.pacing import compute
 from blixard.cloud_init import network, other_formats, user_data
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.replicated.levels import IGNITION_LEVEL
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
 from blixard.services.base.context import CallContext
 from blixard.state.cluster import ClusterState
@@ -105,11 +104,6 @@ def _collect_warnings(
     warnings = []
     if spec.user_data and "user_data" in given:
         warnings += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
-        if state.level < IGNITION_LEVEL and other_formats.is_ignition(spec.user_data):
-            warnings.append(
-                "user_data: Ignition will not find this configuration, because a node runs an "
-                "older version: upgrade all nodes, and then create the VM"
-            )
     if spec.network_config and "network_config" in given:
         warnings += [
             f"network_config, {problem}" for problem in network.problems(spec.network_config)

@@ -311,16 +311,3 @@ async def test_reads_within_the_own_tenant_are_not_audited_as_denied(node: InPro
     await call_as(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="a"), lab)
     await call_as(node, "VmService/ListVms", r.ListVmsRequest(tenant="lab"), lab)
     assert await events(node, node.pipeline.unix_principal(0), result="refused") == []
-
-
-async def test_delegation_and_tenant_transfer_require_their_feature_level(
-    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    await node.apply("ours", image="tiny:1", tenant="acme")
-    monkeypatch.setattr("blixard.model.replicated.commands.TEAMS_LEVEL", 99)
-    for attempt in (
-        create_token(node, "lead", tenants=("acme",), delegated=True),
-        node.apply("ours", new_tenant="lab"),
-    ):
-        with pytest.raises(BlixardError, match="not all nodes support feature level 99"):
-            await attempt

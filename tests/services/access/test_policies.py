@@ -263,21 +263,6 @@ async def test_forbidden_node_cannot_become_the_home_node(node: InProcessNode) -
     assert (await node.apply("web", on_node="n1")).changed
 
 
-async def test_policy_that_needs_a_higher_feature_level_is_refused(
-    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    needed = {"hour": 99}
-    monkeypatch.setattr(
-        "blixard.security.cedar.required_level",
-        lambda text, _: next((level for word, level in needed.items() if word in text), 4),
-    )
-    text = "forbid (principal, action, resource) when { context.hour > 24 };"
-    with pytest.raises(BlixardError, match="not all nodes support") as caught:
-        await node.call(SET, g.SetPolicyRequest(name="night", text=text))
-    assert caught.value.code is Code.FAILED_PRECONDITION
-    await node.call(SET, g.SetPolicyRequest(name="night", text=NOTHING_FOR_TOKENS))
-
-
 async def test_conditions_on_new_resources_are_evaluated_once_their_values_are_known(
     node: InProcessNode,
 ) -> None:

@@ -220,7 +220,7 @@ async def test_order_and_limit_apply_to_the_records_of_all_nodes(
     assert await events_via(both, 1, newest_first=True, limit=2, **filters) == found[:-3:-1]
 
 
-async def test_newest_first_orders_the_denials_of_an_older_node() -> None:
+async def test_newest_first_merges_the_denials_of_all_nodes() -> None:
     async def stream(*times: int) -> AsyncGenerator[Value, None]:
         for at_ms in times:
             yield r.ListAuditEventsReply(AuditEvent(chain=DENIED, sequence=at_ms, at_ms=at_ms))
@@ -228,7 +228,7 @@ async def test_newest_first_orders_the_denials_of_an_older_node() -> None:
     request = r.ListAuditEventsRequest(newest_first=True, limit=3)
     items: list[Any] = [
         item
-        async for item in merge_events(request, stream(6, 4), {"old": stream(1, 5, 7)}, ["n3"], 9)
+        async for item in merge_events(request, stream(6, 4), {"n2": stream(7, 5, 1)}, ["n3"], 9)
     ]
     assert [(item.event.at_ms, item.event.resource) for item in items] == [
         *((at_ms, "") for at_ms in (7, 6, 5)),

@@ -4,18 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.legacy_json import older_form
-from blixard.schema.methods import METHODS
 from blixard.services.base.pages import paginate
 from tests.support.clusters.in_process_node import InProcessNode
-
-PAGED = [method for method in METHODS if "page_token" in method.request.__struct_fields__]
 
 
 async def pages(node: InProcessNode, key: str, request: Any, field: str) -> list[tuple]:
@@ -68,8 +63,3 @@ def test_pagination_in_descending_order() -> None:
         found.append(part)
         request = replace(request, page_token=token)
     assert (found, token) == ([(9, 7), (5, 3), (1,)], "")
-
-
-@pytest.mark.parametrize("method", PAGED, ids=lambda method: method.name)
-def test_page_fields_are_not_sent_to_older_daemons(method) -> None:
-    assert b"page_" not in older_form(msgspec.json.encode(method.request()))

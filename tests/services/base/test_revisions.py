@@ -21,7 +21,6 @@ from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Method
-from blixard.services.validation.version_gate import check_levels
 from tests.support.clusters.in_process_node import InProcessNode
 
 VM = (VmSpec(name="a", image="tiny:1"), "vm", "description", ("b", "c"))
@@ -87,12 +86,6 @@ async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: M
         await assert_conflict(replace(loser, dry_run=True))
     reply = await node.call(method.key, replace(loser, expect_revision=retried.revision))
     assert getattr(getattr(reply, kind).spec, field) == getattr(loser.spec, field)
-
-
-async def test_the_revision_is_not_forwarded_to_an_older_leader(node: InProcessNode) -> None:
-    with pytest.raises(BlixardError) as caught:
-        check_levels(replace(node.state, level=18), r.ApplyVmRequest(expect_revision=1), 0)
-    assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "expect_revision")
 
 
 def settings_request(kind: str, number: int, sha256: str) -> Any:

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon.host import node_report
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.platform import PlatformWish
 from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, Vm, VmSpec, WaitCondition
-from tests.services.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode
 
 
@@ -97,27 +92,6 @@ async def test_concurrent_first_vms_cannot_both_set_the_platform(node: InProcess
     assert platform is not None
     late = c.CreateVm(vm=replace(vm, name="b", uuid="b"), platform=platform)
     assert (await node.propose(late)).code is Code.CONFLICT
-
-
-async def test_vms_have_no_platform_in_a_cluster_with_older_nodes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for module in (c, node_report):
-        monkeypatch.setattr(module, "FEATURE_LEVEL", c.PLATFORM_LEVEL - 1)
-    node = InProcessNode(tmp_path)
-    await node.start()
-    await node.upload(CONTENT)
-    await node.apply("a", image="tiny", state=DesiredState.STARTED)
-    await node.wait("a", WaitCondition.RUNNING)
-    assert not node.vm("a").platform
-    assert not node.vm("a").report.machine
-    assert "not all nodes support" in (await get_platform(node)).why_none
-    for refused in (raise_platform(node), set_vm_platform(node, "a", PlatformWish.CURRENT)):
-        with pytest.raises(BlixardError) as caught:
-            await refused
-        assert caught.value.code is Code.FAILED_PRECONDITION
-    assert (node.state.level, node.state.nodes["n1"].offer) == (c.PLATFORM_LEVEL - 1, UNSET)
-    await node.stop()
 
 
 async def test_operator_cannot_raise_the_platform(node: InProcessNode) -> None:

@@ -73,7 +73,6 @@ CLUSTERS: dict[str, Change] = {
     "normal": lambda cluster: None,
     "no guard": lambda cluster: cluster.renew("n1", guard=False),
     "no target": lambda cluster: [cluster.propose(c.CordonNode(node=n)) for n in ("n2", "n3")],
-    "upgrading": lambda cluster: setattr(cluster, "state", replace(cluster.state, level=18)),
 }
 
 
@@ -127,7 +126,6 @@ async def recover_refusal(state: ClusterState) -> str:
         ),
         call=None,
         authorizer=SimpleNamespace(authorize_command=lambda *arguments: None),
-        check_level=lambda level: None,
         dry_run=lambda body: check_rule(state, body),
     )
     try:

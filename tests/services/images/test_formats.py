@@ -14,11 +14,9 @@ from typing import Any
 
 import pytest
 
-from blixard.daemon.host import node_report
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image, ImageFormat, SourceFile
-from blixard.model.replicated import commands as c
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.images.published_formats import RECIPES, make_all, shell
 from tests.support.network.web_server import file, web_server
@@ -192,20 +190,3 @@ async def test_decompression_bomb_is_refused_at_the_limit(
     monkeypatch.setattr("blixard.images.importing.prepare.EXPANSION_RATIO_MAX", 10)
     shell(tmp_path, f"head -c 3M /dev/zero | {packer} > bomb")
     assert "unpacks to more than 2.0 MiB" in await result(empty, "upload", tmp_path / "bomb")
-
-
-async def test_conversion_is_refused_in_a_cluster_with_older_nodes(
-    tmp_path: Path, files: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for module in (c, node_report):
-        monkeypatch.setattr(module, "FEATURE_LEVEL", c.SOURCE_LEVEL - 1)
-    node = InProcessNode(tmp_path)
-    await node.start()
-    try:
-        assert node.state.level < c.SOURCE_LEVEL
-        with pytest.raises(BlixardError, match="level") as caught:
-            await imported(node, "upload", files / "disk.vdi")
-        assert (caught.value.code, await node.images.list()) == (Code.FAILED_PRECONDITION, ())
-        assert (await imported(node, "upload", files / "disk.qcow2")).changed
-    finally:
-        await node.stop()

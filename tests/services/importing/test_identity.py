@@ -7,9 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.foreign_vms import conversion, detect
 from blixard.model import requests as r
-from blixard.model.formats.boot_state import BootState
 from blixard.model.machine_layout import nic_key
 from blixard.model.vm import CloudInitSeed, DesiredState, NicSpec, Power, VmSpec, WaitCondition
 from blixard.scheduler.vm import identity
@@ -98,10 +96,3 @@ def test_restore_adds_the_seed_only_with_other_macs() -> None:
         restored = identity.for_restore(spec, replaced, 22, keep_identity=keep_identity)
         assert restored.has_seed(has_user_data=False) is is_copy
         assert announces_first_boot(identity.copy_warnings(spec, restored)) is is_copy
-
-
-def test_cluster_with_older_nodes_warns_about_the_seed() -> None:
-    machine = detect.read(CONFIG.encode())
-    spec = conversion.spec_for(machine, "db", (), level=21)
-    assert spec.cloud_init_seed is VmSpec().cloud_init_seed
-    assert announces_first_boot(conversion.differences(machine, spec, BootState()))

@@ -5,9 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any
 
-import msgspec
 import pytest
-from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.balancing import LoadEvaluation
@@ -15,11 +13,8 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import BalanceMode, PlacementRules
-from blixard.model.replicated import commands as c
-from blixard.model.replicated.legacy_json import older_form
 from blixard.model.requests import policies as g
 from blixard.services.migration.balancing import LoadEvaluator
-from blixard.services.validation.version_gate import check_levels
 from blixard.usage.history import HOST
 from blixard.usage.recent import summarize
 from tests.services.migration.test_drain import node
@@ -107,16 +102,3 @@ async def test_settings_out_of_range_are_refused(node: InProcessNode) -> None:
         with pytest.raises(BlixardError, match="out of range") as caught:
             await set_rules(node, **{name: value})
         assert caught.value.field == f"rules.{name}"
-
-
-async def test_an_older_node_blocks_only_the_new_settings(node: InProcessNode) -> None:
-    state = replace(node.state, level=c.BALANCING_LEVEL - 1)
-    for request in (change(balance_moves_per_hour=9), r.BalanceClusterRequest(by_load=True)):
-        with pytest.raises(BlixardError, match="feature level 20"):
-            check_levels(state, request, 0)
-    request = change(enforced=False)
-    check_levels(state, request, 0)
-    command = c.Command(
-        level=19, at_ms=0, proposer="n1", body=c.SetPlacementRules(rules=request.rules)
-    )
-    assert b"balanc" not in c.encode(command) + older_form(msgspec.json.encode(request))

@@ -18,7 +18,9 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, PlannedWay, Unmovable
 from blixard.model.operation import OperationState as S
 from blixard.model.placement import RoomRecord
+from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.pools import ReportPool
 from blixard.model.vhost import KERNEL_FEATURES
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.services.migration.estimate import measure_for_migration, with_estimate
@@ -79,20 +81,28 @@ async def test_leader_requests_the_disk_size_from_the_vms_node(
     assert requests == [("n1", r.MeasureVmRequest(name="web1"))]
 
 
-async def test_snapshots_prevent_a_live_migration_only_below_their_feature_level(
-    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+async def test_snapshots_prevent_a_live_migration_only_with_shared_and_local_disks(
+    node: InProcessNode, tmp_path: Path
 ) -> None:
-    await node.apply("web2", image="tiny:1", state=DesiredState.STARTED)
+    (path := tmp_path / "nas").mkdir()
+    spec = PoolSpec(name="nas", path=str(path), shared=True, plain_directory=True)
+    await node.call("PoolService/SetPool", r.SetPoolRequest(spec=spec))
+    await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest("shared", 1, pool="nas"))
+    disks = (DiskSpec(volume="shared"),)
+    await node.apply("web2", image="tiny:1", disks=disks, state=DesiredState.STARTED)
     await node.wait("web2", WaitCondition.RUNNING)
-    snapshot = r.CreateVmSnapshotRequest(name="web2", snapshot="s")
-    await node.call("VmService/CreateVmSnapshot", snapshot)
-    wait = r.WaitVmSnapshotRequest(name="web2", snapshot="s", timeout_seconds=60)
-    await node.call("VmService/WaitVmSnapshot", wait)
-    plan = await node.call("VmService/MigrateVm", replace(PLAN, vm_name="web2"))
+    pool = node.state.pools["nas"]
+    own = pool.reports["n1"]
+    for name, token, seen in (("n2", "other", own.token), ("n1", own.token, "other")):
+        report = ReportPool("nas", pool.id, replace(own, token=token), seen_tokens=(seen,))
+        assert (await node.propose(report, name)).code is None
+    for name in ("web1", "web2"):
+        snapshot = r.CreateVmSnapshotRequest(name=name, snapshot="s")
+        await node.call("VmService/CreateVmSnapshot", snapshot)
+        wait = r.WaitVmSnapshotRequest(name=name, snapshot="s", timeout_seconds=60)
+        await node.call("VmService/WaitVmSnapshot", wait)
+    plan = await node.call("VmService/MigrateVm", PLAN)
     assert plan.operation.way is MigrationWay.LIVE
-    monkeypatch.setattr(
-        "blixard.services.migration.estimate.SNAPSHOT_MIGRATION_LEVEL", node.state.level + 1
-    )
     for dry_run in (True, False):
         migrate = r.MigrateVmRequest(vm_name="web2", dry_run=dry_run)
         with pytest.raises(

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 import msgspec
-import pytest
-from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import Code
 from blixard.model.forward import Forward
-from blixard.model.network import GATEWAY_LEVEL, NetworkSpec
+from blixard.model.network import NetworkSpec
 from blixard.model.vm import NicSpec
 from blixard.reconcile.host.cluster_networks import ClusterNetworkView
 from blixard.scheduler.backup.networks import release_unavailable_addresses
-from blixard.services.validation.version_gate import check_levels
 from tests.services.network.test_networks import RED, SUBNET, put, refused
 from tests.support.clusters.in_process_node import InProcessNode
 
@@ -37,12 +34,9 @@ async def test_port_forwards_need_the_gateway(node: InProcessNode) -> None:
     assert "with a gateway" in warning
 
 
-async def test_older_nodes_never_see_the_gateway_fields(node: InProcessNode) -> None:
+async def test_empty_gateway_fields_are_not_stored(node: InProcessNode) -> None:
     await put(node, subnet=SUBNET, gateway=False, gateway_allow=(), gateway_deny=())
     assert b"gateway" not in msgspec.json.encode(node.state.networks["red"])
-    request = r.SetNetworkRequest(spec=NetworkSpec(name="red", gateway=True))
-    with pytest.raises(BlixardError, match="not all nodes"):
-        check_levels(replace(node.state, level=GATEWAY_LEVEL - 1), request, 0)
 
 
 async def test_a_tenant_cannot_open_its_own_network(node: InProcessNode) -> None:

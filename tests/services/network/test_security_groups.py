@@ -14,7 +14,6 @@ from blixard.model.replicated.security_groups import PutSecurityGroup
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.scheduler.backup.restores import adapt_spec
-from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
 from blixard.state.network.security_groups import put_audit_fields
 from tests.services.network.test_networks import put as put_network
@@ -196,21 +195,6 @@ async def test_labels_and_groups_match_only_within_the_tenant(node: InProcessNod
     assert selected["acme", "web"] == ()
 
 
-@pytest.mark.parametrize("direction", ["ingress", "egress"])
-async def test_an_older_client_cannot_widen_a_rule_by_dropping_its_group(
-    empty: InProcessNode, direction: str
-) -> None:
-    async def set_rules(*rules: SecurityRule) -> Any:
-        return await put(empty, "db", "", **{direction: rules})
-
-    ping = SecurityRule(protocol="icmp")
-    for accepted in (ping, FROM_WEB, replace(SSH, description="Open to all")):
-        await set_rules(replace(SSH, group="web"), replace(ping, description="Monitoring"))
-        for widened in (SSH, replace(SSH, ports="2222")):
-            await refused(set_rules(widened, ping), Code.FAILED_PRECONDITION, f"spec.{direction}")
-        assert (await set_rules(accepted)).changed
-
-
 async def test_allowed_addresses_are_assigned_last(node: InProcessNode) -> None:
     await put_network(node, subnet="10.20.0.0/29")
     await put(node, allowed_addresses=("10.20.0.4/30", "10.20.0.2", "0.0.0.0/0"))
@@ -218,22 +202,7 @@ async def test_allowed_addresses_are_assigned_last(node: InProcessNode) -> None:
     assert node.vm("web1").spec.nics[0].address == "10.20.0.3"
 
 
-async def test_older_nodes_see_no_extended_rules(empty: InProcessNode) -> None:
-    def check(**fields: Any) -> None:
-        request = r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="db", **fields))
-        check_levels(replace(empty.state, level=18), request, 0)
-
+async def test_empty_fields_of_a_group_are_not_stored(empty: InProcessNode) -> None:
     plain = SecurityRule(protocol="6", ports="ssh", group="", description="")
-    check(ingress=(plain,))
     stored = (await put(empty, ingress=(plain,), allowed_addresses=())).group.spec
     assert stored == SecurityGroupSpec(name="db", ingress=(SSH,))
-    for fields in (
-        {"allowed_addresses": ("10.0.0.9",)},
-        *(
-            {"egress": (SecurityRule(**{key: "gre"}),)}
-            for key in ("protocol", "group", "description")
-        ),
-    ):
-        with pytest.raises(BlixardError) as raised:
-            check(**fields)
-        assert raised.value.code is Code.FAILED_PRECONDITION

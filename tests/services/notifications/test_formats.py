@@ -12,10 +12,9 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
-from blixard.model.notification import WEBHOOK_FORMATS_LEVEL, Event, EventType, WebhookFormat
+from blixard.model.notification import Event, EventType, WebhookFormat
 from blixard.model.problem import Severity
 from blixard.model.replicated.notifications import ReportEvent
-from blixard.services.validation.version_gate import check_levels
 from tests.services.notifications.test_delivery import cordon, wait_until_delivered
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.notifications import SET, TEST, MailServer, WebhookServer
@@ -111,10 +110,6 @@ async def test_the_settings_of_a_format_are_checked(
         with pytest.raises(BlixardError) as caught:
             await node.call(SET, request)
         assert caught.value.field == field
-    mixed = replace(node.state, level=WEBHOOK_FORMATS_LEVEL - 1)
-    check_levels(mixed, hook.request(), 0)
-    with pytest.raises(BlixardError):
-        check_levels(mixed, hook.request(format=F.SLACK), 0)
 
 
 async def test_rejected_messages_are_split_shortened_or_replaced(

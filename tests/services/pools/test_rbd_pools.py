@@ -19,7 +19,6 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.problem import Problem, ProblemKind
 from blixard.observability.redaction import redact_text
-from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
 from blixard.state.pools.fencing import takeover_blocker
 from tests.support.clusters.in_process_node import InProcessNode
@@ -190,14 +189,12 @@ def test_a_key_is_redacted_from_logs(rbd_pool: CephConnection) -> None:
 
 
 @pytest.mark.long
-async def test_options_survive_an_older_client_and_cannot_hide_disks(
+async def test_options_survive_their_omission_and_cannot_hide_disks(
     empty: InProcessNode, rbd_pool: CephConnection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.hypervisor.ceph.secure_mode.CONFIGURATION", tmp_path / "ceph.conf")
     plain = rbd_pool_spec(rbd_pool)
     spec = replace(plain, ceph_secure=True, ceph_data_pool=rbd_pool.pool)
-    with pytest.raises(BlixardError, match="level 21"):
-        check_levels(replace(empty.state, level=20), r.SetPoolRequest(spec=spec), 0)
     await put(empty, spec, rbd_pool.key)
     assert not (await put(empty, plain)).changed
     for field in ("ceph_data_pool", "ceph_namespace"):

@@ -117,7 +117,7 @@ async def test_the_history_follows_a_rename_and_a_restart_and_ends_with_the_vm(
     assert before - {path.stem for path in (busy.root / "usage").iterdir()} == {uuid}
 
 
-async def test_histories_are_joined_and_silent_or_older_nodes_leave_gaps(
+async def test_histories_are_joined_and_silent_or_failing_nodes_leave_gaps(
     busy: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.services.usage.gathering.PEER_TIMEOUT_SECONDS", 0.05)
@@ -128,7 +128,7 @@ async def test_histories_are_joined_and_silent_or_older_nodes_leave_gaps(
     async def answer(node: str, request: Value) -> Value:
         assert node != "n5", "a node that is known to be unreachable is not asked"
         if node == "n3":
-            raise BlixardError(Code.UNSUPPORTED, "unknown method")
+            raise BlixardError(Code.UNAVAILABLE, "not ready")
         if node == "n4":
             await asyncio.Event().wait()
         assert request == r.GetLocalUsageRequest(vm_uuid=busy.vm("shop").uuid)

@@ -20,9 +20,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeState
-from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.clones import cloned_volume_name
-from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.migration.operations import migration_blocker
 from tests.support.clusters.in_process_node import InProcessNode
 
@@ -250,14 +248,6 @@ async def test_used_or_overlong_volume_names_are_refused(web1: InProcessNode) ->
         "web10-x",
         "db-x",
     ]
-
-
-async def test_cloning_a_running_vm_requires_its_feature_level(web1: InProcessNode) -> None:
-    desired = DesiredVm(
-        spec=VmSpec(name="web2"), given=frozenset(), state=DesiredState.STOPPED, clone_of="web1"
-    )
-    with pytest.raises(BlixardError, match=r"stop it first.*install this version"):
-        plan_vm(replace(web1.state, level=c.CLONING_LEVEL - 1), desired)
 
 
 async def test_stop_is_recorded_if_the_guest_had_already_powered_off(web1: InProcessNode) -> None:

@@ -80,7 +80,6 @@ async def test_only_a_second_machine_gets_the_identifier(node: InProcessNode) ->
     for same in (
         identity.for_restore(spec, None, level, keep_identity=True),
         identity.for_restore(spec, spec, level, keep_identity=True),
-        identity.for_copy(spec, 22),
         identity.for_copy(replace(spec, os=GuestOs.WINDOWS_11), level),
     ):
         assert same.dhcp_identifier is DhcpIdentifier.AUTO

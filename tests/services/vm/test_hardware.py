@@ -5,17 +5,13 @@ from __future__ import annotations
 import subprocess
 from collections.abc import Awaitable
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import hardware
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel, Video
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Graphics, VmSpec, WaitCondition
-from blixard.model.vm_fields import BY_NAME
-from blixard.scheduler.vm.spec_checks import check_feature_level
 from tests.support.clusters.in_process_node import InProcessNode
 
 W = WaitCondition
@@ -102,16 +98,6 @@ async def test_drivers_image_cannot_be_deleted_while_a_snapshot_uses_it(
     assert not (await node.call("VmService/UpdateVm", eject)).vm.status.reboot_required
     delete = r.DeleteVmImageRequest(name="virtio-win", version="1")
     assert "web1" in (await refusal(node.call("VmImageService/DeleteVmImage", delete))).message
-
-
-async def test_hardware_fields_require_their_feature_level(node: InProcessNode) -> None:
-    older = replace(node.state, level=10)
-    check_feature_level(older, VmSpec())
-    for name in hardware.FIELDS:
-        spec = msgspec.convert({name: BY_NAME[name].example}, VmSpec, strict=False)
-        with pytest.raises(BlixardError, match="feature level 11") as caught:
-            check_feature_level(older, spec)
-        assert caught.value.field == f"spec.{name}"
 
 
 async def test_a_vm_without_a_video_card_has_no_display(node: InProcessNode) -> None:

@@ -5,10 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError
 from blixard.model.hardware import NEWEST_REVISION
 from blixard.model.vm import DesiredState, VmSpec
 from blixard.scheduler.vm.create import draft_record
@@ -60,10 +58,3 @@ async def test_copies_of_a_guest_keep_its_revision(node: InProcessNode, revision
     await node.call("VmService/CloneVm", r.CloneVmRequest(name="web1", spec=VmSpec(name="web2")))
     assert node.vm("web2").spec.hardware_revision == revision
     assert revision_of_new_vm(node.state, revision, has_saved_spec=True) == revision
-
-
-async def test_new_revision_waits_for_the_upgrade_of_all_nodes(node: InProcessNode) -> None:
-    older = replace(node.state, level=19)
-    assert revision_of_new_vm(older) == 0
-    with pytest.raises(BlixardError, match="level 20"):
-        revision_of_new_vm(older, 1)

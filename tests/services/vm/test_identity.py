@@ -10,15 +10,11 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError
-from blixard.model.hardware import DiskBus, GuestOs
+from blixard.model.hardware import DiskBus
 from blixard.model.pool import DiskLocation
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, WaitCondition
-from blixard.scheduler.vm import create, identity
-from blixard.scheduler.vm.spec_checks import check_feature_level
-from blixard.scheduler.vm.update import DesiredVm, given_fields
-from blixard.services.validation.version_gate import check_levels
+from blixard.scheduler.vm import identity
 from blixard.state.failover import transfer_to_replica
 from blixard.state.tables import vms as vm_table
 from tests.services.vm.test_hardware import refusal
@@ -113,25 +109,3 @@ async def test_volume_has_its_own_bus(node: InProcessNode) -> None:
     await node.apply(state=DesiredState.RESTARTED, disk_bus=DiskBus.SCSI)
     assert (await running_guest(node)).disks[0].bus is DiskBus.SATA
     assert "stop web1 first" in (await refusal(node.apply(disks=(DiskSpec("log", 1),)))).message
-
-
-async def test_new_settings_wait_for_the_upgrade_of_all_nodes(node: InProcessNode) -> None:
-    older = replace(node.state, level=18)
-    for spec in (
-        VmSpec(generation_id=True),
-        VmSpec(smbios_uuid=SMBIOS_UUID),
-        VmSpec(smbios_serial="SN-1"),
-        VmSpec(secure_boot_2023=True),
-        VmSpec(disks=(DiskSpec("data", bus=DiskBus.SCSI),)),
-    ):
-        with pytest.raises(BlixardError, match="level 19"):
-            check_feature_level(older, spec)
-        with pytest.raises(BlixardError, match="level 19"):
-            check_levels(older, r.CreateVmRequest(spec=spec), 0)
-    spec = VmSpec(name="dc", image="tiny", os=GuestOs.WINDOWS_SERVER, memory_mib=64)
-    desired = DesiredVm(spec=spec, given=given_fields(spec, ()), state=DesiredState.PRESENT)
-    assert create.draft_record(node.state, desired).spec.generation_id
-    draft = create.draft_record(older, desired)
-    assert not draft.spec.generation_id
-    plan = create.plan_create(older, desired, draft, next(iter(older.nodes)))
-    assert "no generation ID" in plan.warnings[-1]

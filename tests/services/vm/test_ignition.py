@@ -7,10 +7,7 @@ import pytest
 from blixard.cloud_init import other_formats, user_data
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.vm import WaitCondition
-from blixard.reconcile.vm import desired
-from blixard.services.vm import warnings
 from tests.support.clusters.in_process_node import InProcessNode
 
 IGNITION = '{"ignition": {"version": "3.4.0"}}'
@@ -22,18 +19,11 @@ async def delivered(node: InProcessNode, name: str) -> str:
     return Layout(node.root).vm(node.vm(name).uuid).ignition.read_text()
 
 
-async def test_only_ignition_gets_fw_cfg_and_only_if_every_node_can_receive_it(
-    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_only_ignition_gets_fw_cfg(node: InProcessNode) -> None:
     assert not (await node.apply("core", image="tiny", user_data=IGNITION)).warnings
     assert await delivered(node, "core") == IGNITION
     await node.apply("debian", image="tiny", user_data=f"#!/bin/sh\necho '{IGNITION}'")
     assert await delivered(node, "debian") == ""
-    for module in (desired, warnings):
-        monkeypatch.setattr(module, "IGNITION_LEVEL", FEATURE_LEVEL + 1)
-    reply = await node.apply("early", image="tiny", user_data=IGNITION)
-    assert "upgrade all nodes" in reply.warnings[0]
-    assert await delivered(node, "early") == ""
 
 
 async def test_butane_is_refused_unless_the_vm_already_has_it(

@@ -9,10 +9,9 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon.host.node_report import record_for_level
 from blixard.hypervisor.fake import content
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import Code
 from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, Graphics, VmSpec, WaitCondition
@@ -66,16 +65,6 @@ async def test_change_to_a_misspelled_vm_creates_nothing(
 ) -> None:
     error = await expect_error(node.apply(**fields))
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, "spec.image")
-
-
-async def test_older_nodes_get_no_empty_disk_and_no_cpu_models(node: InProcessNode) -> None:
-    spec = VmSpec(name="web1", cdrom="tiny", disk_mib=8)
-    desired = DesiredVm(spec=spec, given=given_fields(spec, ()), state=DesiredState.STARTED)
-    with pytest.raises(BlixardError) as caught:
-        plan_vm(replace(node.state, level=c.INSTALLATION_LEVEL - 1), desired)
-    assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "spec.image")
-    offer = record_for_level(node.state.nodes["n1"], c.CPU_MODELS_LEVEL - 1).offer
-    assert offer and offer.cpu_models is UNSET
 
 
 async def test_iso_is_recognized_by_its_content(node: InProcessNode) -> None:

@@ -13,12 +13,9 @@ from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model import io_limits
 from blixard.model import requests as r
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated import commands as c
+from blixard.model.errors import Code
 from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
-from blixard.scheduler.vm.spec_checks import check_feature_level
-from blixard.services.validation.version_gate import check_levels
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import back_up, expect_error, init, restore
 
@@ -121,18 +118,10 @@ async def test_host_without_traffic_control_reports_it_until_the_limit_is_remove
 
 
 @pytest.mark.parametrize("name", io_limits.FIELDS)
-async def test_limit_needs_its_feature_level_and_a_value_in_range(
-    node: InProcessNode, name: str
-) -> None:
-    spec = replace(VmSpec(name="web1"), **{name: 1})
-    older = replace(node.state, level=c.RATE_LIMITS_LEVEL - 1)
-    with pytest.raises(BlixardError) as at_the_gate:
-        check_levels(older, r.ApplyVmRequest(spec=spec), 0)
-    with pytest.raises(BlixardError) as at_the_leader:
-        check_feature_level(older, spec)
+async def test_limit_needs_a_value_in_range(node: InProcessNode, name: str) -> None:
     too_large = await expect_error(node.apply(image="tiny", nics=NAT, **{name: 2**31}))
     assert too_large.code is Code.INVALID_ARGUMENT
-    assert {at_the_gate.value.field, at_the_leader.value.field, too_large.field} == {f"spec.{name}"}
+    assert too_large.field == f"spec.{name}"
 
 
 async def test_policy_of_the_guide_keeps_a_tenant_from_raising_its_limits(

@@ -18,7 +18,6 @@ from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmState
 from blixard.model.vm import WaitCondition as W
 from blixard.model.vm_fields import FIELDS
-from blixard.services.validation.version_gate import check_levels
 from blixard.services.views import pending_changes
 from blixard.state.pools.disks import access_blocker
 from tests.support.clusters.in_process_node import InProcessNode
@@ -226,9 +225,3 @@ async def test_a_rename_warns_about_the_schedules_that_lose_the_vm(node: InProce
     reply = await node.call("VmService/RenameVm", r.RenameVmRequest(name="web1", new_name="web2"))
     (warning,) = reply.warnings
     assert "backup schedule named" in warning
-
-
-async def test_the_conditions_need_upgraded_nodes(node: InProcessNode) -> None:
-    with pytest.raises(BlixardError) as caught:
-        check_levels(replace(node.state, level=18), r.WaitVmRequest(conditions=(W.APPLIED,)), 0)
-    assert caught.value.field == "conditions"

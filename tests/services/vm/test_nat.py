@@ -97,8 +97,6 @@ async def test_host_port_is_unique_in_the_cluster(node: InProcessNode, port: int
     )
     late = plan_vm(node.state, desired).body
     assert isinstance(late, c.CreateVm)
-    with pytest.raises(BlixardError, match="install this version"):
-        plan_vm(replace(node.state, level=c.FORWARDS_LEVEL - 1), desired)
     await node.apply(image="tiny", nics=nat(port))
     outcome = await node.propose(replace(late, vm=replace(late.vm, uuid="0" * 32)))
     assert (outcome.code, str(port) in outcome.message) == (Code.CONFLICT, True)

@@ -5,15 +5,18 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from pathlib import Path
+from uuid import uuid4
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
-from blixard.daemon.host import node_report
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
-from blixard.model.vm import DesiredState, NicSpec, VmState, WaitCondition
+from blixard.model.vm import DesiredState, NicSpec, VmSpec, VmState, WaitCondition
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import DesiredVm
 from tests.support.clusters.in_process_node import InProcessNode
 
 STARTED = DesiredState.STARTED
@@ -173,14 +176,19 @@ async def test_running_guest_gets_another_address(node: InProcessNode) -> None:
 async def test_guests_of_an_older_version_keep_their_addresses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """Their records have no addresses, so the guests have leased any."""
     node = InProcessNode(tmp_path)
     with monkeypatch.context() as older:
-        for module in (c, node_report):
-            older.setattr(module, "FEATURE_LEVEL", c.ADDRESSES_LEVEL - 1)
+        older.setattr("blixard.reconcile.vm.worker.plan_addresses", lambda *_: None)
         await node.start()
         await node.upload(b"tiny" * 128)
-        await started(node, NAT)
-        await node.apply("off", image="tiny", nics=(NAT,))
+        for name, mac, state in (("web1", A, STARTED), ("off", B, DesiredState.STOPPED)):
+            spec = VmSpec(name=name, image="tiny", nics=(NicSpec("nat", mac),))
+            desired = DesiredVm(spec=spec, given=frozenset({"image", "nics"}), state=state)
+            body = plan_vm(node.state, desired).body
+            assert isinstance(body, c.CreateVm)
+            vm = replace(body.vm, uuid=str(uuid4()), spec=replace(body.vm.spec, nics=spec.nics))
+            assert (await node.propose(replace(body, vm=vm))).code is None
         await node.until(lambda: bool(node.vm("web1").report.addresses))
         leased = node.vm("web1").report.addresses
         assert node.vm("web1").spec.nics[0].address is msgspec.UNSET

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import pytest
 import yaml
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
-from blixard.scheduler.plan import plan_vm
-from blixard.scheduler.vm.update import DesiredVm
 from tests.services.importing.test_archive import exported, imported
 from tests.support.clusters.in_process_node import InProcessNode
 
@@ -142,18 +138,10 @@ async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode)
     assert node.vm("web1").sealed_user_data is UNSET
 
 
-async def test_changing_user_data_requires_its_feature_level(node: InProcessNode) -> None:
+async def test_replayed_command_of_level_7_cannot_change_user_data(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STOPPED)
     vm = node.vm("web1")
     body = c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=vm.spec, user_data=None)
     command = c.Command(level=7, at_ms=node.state.clock_ms, proposer="n1", body=body)
     outcome = await node.node.consensus.propose(c.encode(command))
     assert (outcome.code, outcome.field) == (Code.FAILED_PRECONDITION, "spec.user_data")
-    desired = DesiredVm(
-        spec=VmSpec(name="web1", user_data=GOOD),
-        given=frozenset({"user_data"}),
-        state=DesiredState.PRESENT,
-        user_data="its fingerprint",
-    )
-    with pytest.raises(BlixardError, match="install this version"):
-        plan_vm(replace(node.state, level=7), desired)

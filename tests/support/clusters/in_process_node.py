@@ -123,8 +123,7 @@ class InProcessNode:
             await self.until(lambda: "n1" in self.state.members)
             # Wait for the node's capacity report, so that the state is stable when tests compare
             # it.
-            older = self.state.level < c.PLACEMENT_LEVEL
-            await self.until(lambda: older or "n1" in self.state.rooms)
+            await self.until(lambda: "n1" in self.state.rooms)
 
     async def start_local_loops(self) -> None:
         """Manage VMs and serve calls, after a start without `serve`."""
