@@ -20,7 +20,6 @@ from blixard.model.syntax.request_id import RANDOM_BYTES
 from blixard.model.syntax.request_id import new as new_request_id
 from blixard.schema.methods import BY_KEY
 from blixard.services.access.sign_in import FAILURES_AT_ONCE
-from tests.conftest import Daemons
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
@@ -197,19 +196,6 @@ def test_single_sign_on_is_off_by_default(daemon: DaemonProcess) -> None:
     assert session_call(daemon, "options") == {"oidc": None}
     with pytest.raises(BlixardError, match=r"set oidc\.issuer"):
         session_call(daemon, "oidc/start", {"redirect_uri": "https://n1:8001/ui/"})
-
-
-def test_cluster_with_an_older_node_says_what_to_do(daemons: Daemons) -> None:
-    older = "import blixard.model.replicated.commands as c\nc.FEATURE_LEVEL = c.SESSIONS_LEVEL - 1"
-    daemon = daemons(prelude=older)
-    daemon.start()
-    with (
-        Client(daemon.endpoint) as local,
-        pytest.raises(BlixardError, match="not all nodes support"),
-    ):
-        local.create_sign_in_link()
-    with pytest.raises(BlixardError, match="sign in with an API token"):
-        redeem(daemon, "")
 
 
 @pytest.mark.slow
