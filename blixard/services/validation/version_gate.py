@@ -167,6 +167,7 @@ SERVED_DURING_JOINT_UPGRADE = frozenset(
     {
         "ClusterService/GetClusterStatus",
         "ClusterService/GetHaStatus",
+        "ClusterService/RenewCertificate",
         "MemberService/BackupState",
         "MemberService/GetMemberCertificate",
         "MemberService/GetPowerProgress",
