@@ -87,12 +87,9 @@ class QuotaService:
         """Replace a tenant's limits."""
 
         def decide(state: ClusterState) -> Decision:
-            if request.tenant == quotas.DEFAULT_QUOTA_TENANT:
-                ctx.check_level(c.DEFAULT_QUOTA_LEVEL)
             quota = QuotaRecord(tenant=request.tenant, limits=request.limits)
             backup_limits = request.backup_limits or quotas.backup_limits(state, request.tenant)
             if backup_limits != BackupAmounts():
-                ctx.check_level(c.INTEGRITY_LEVEL)
                 quota = replace(quota, backup_limits=backup_limits)
             extra_limits = request.extra_limits or quotas.extra_limits(state, request.tenant)
             if extra_limits != ExtraAmounts():
