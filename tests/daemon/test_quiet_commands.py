@@ -21,10 +21,8 @@ from tests.support.clusters.operated import OperatedCluster
     ],
 )
 async def test_quiet_prints_only_warnings(
-    new_cluster: OperatedCluster, line: str, warning: str
+    cluster: OperatedCluster, line: str, warning: str
 ) -> None:
-    cluster = new_cluster
-    await cluster.open()
     await cluster.run("vm create shop --image tiny --memory 64 --no-start --label tier=db")
     await cluster.run("vm backup schedule set nightly --label tier=db --at 02:30 --keep-daily 7")
     result = await cluster.command(*line.split(), "--quiet")
