@@ -206,7 +206,7 @@ class Node:
         """Commit a command on behalf of this node."""
         state = self.machine.state
         level = state.level if state.cluster_id else c.FEATURE_LEVEL
-        age_ms, seen_age_ms = self.clocks.command_ages(state, level)
+        age_ms, seen_age_ms = self.clocks.command_ages(state)
         command = c.Command(
             level=level,
             at_ms=self.clocks.now_ms(),

@@ -21,7 +21,6 @@ from blixard.daemon.backup.stores import (
     update_offsite_gauges,
 )
 from blixard.daemon.cluster.leader_loops import LeaderLoops
-from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
 from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import make_lease_loop
 from blixard.daemon.host import facts as host
@@ -98,19 +97,10 @@ from blixard.usage.recorder import UsagePorts, UsageRecorder
 async def open_secrets(node: Node) -> SecretBox:
     """Load the key that encrypts the secrets in the cluster state.
 
-    Secrets that are still stored as plaintext are encrypted now.
-
     :raises BlixardError: if the key is missing.
     """
     key_ids = await in_thread(node.state.secret_keys)  # scans all VMs
-    secrets = await in_thread(partial(open_box, node.data_dir / "pki", required_key_ids=key_ids))
-    await encrypt_plaintext_user_data(
-        node.state.vms_on(node.settings.node.name),
-        secrets,
-        propose=node.propose,
-        snapshot=node.consensus.snapshot,
-    )
-    return secrets
+    return await in_thread(partial(open_box, node.data_dir / "pki", required_key_ids=key_ids))
 
 
 async def _check_reachable(address: str, sha256: str) -> str:
@@ -157,7 +147,7 @@ class NodeRuntime:
         def state() -> ClusterState:
             return node.state
 
-        images = make_store(settings, lambda: node.state.level)
+        images = make_store(settings)
         gate = make_gate(node, self._guest_ports)
         replica_ports = ImageReplicaPorts(
             gate=gate,

@@ -67,8 +67,8 @@ class Status(NamedTuple):
     :param found_running: the lost guests that were running when the guard killed them.
     :param stopping: the guard is about to exit, and asks blixardd to turn off automatic failover
         for the node's VMs.
-    :param kills_shared: whether the guard enforces `Instructions.shared`. The guards of older
-        Blixard versions ignore that field.
+    :param kills_shared: always true in a written status. Without it, a blixardd of version 0.19.0
+        disarms the VMs that belong in `Instructions.shared`.
     """
 
     written_at: float = 0.0

@@ -59,7 +59,7 @@ class ImageStore:
     :param max_virtual_size_bytes: the maximum virtual disk size of an imported image.
     :param check_tables: checks a qcow2 image, given its descriptor, before the image is stored, and
         raises BlixardError to reject it. If None, only the header is checked.
-    :param manifest_kind: returns the hash algorithm for the manifest of a new import.
+    :param manifest_kind: the hash algorithm for the manifest of a new import.
     """
 
     def __init__(
@@ -69,7 +69,7 @@ class ImageStore:
         max_bytes: int | None = None,
         max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
         check_tables: ImageCheck | None = None,
-        manifest_kind: Callable[[], HashKind] = lambda: HashKind.SHA256,
+        manifest_kind: HashKind = HashKind.SHA256,
     ) -> None:
         self._manifest_kind = manifest_kind
         self.root = root
@@ -338,13 +338,12 @@ class ImageStore:
     ) -> Upload:
         options = import_options or ImportOptions()
         resume_state = ResumeState(self._layout, options.resume_key) if options.resume_key else None
-        kind = self._manifest_kind()
         with storage_errors(self.root, "create a file", needed_bytes=size):
             partial = await in_thread(
                 lambda: PartialFile(
                     self._layout,
                     with_sha512=bool(options.sha512),
-                    kind=kind,
+                    kind=self._manifest_kind,
                     resume_state=resume_state,
                     saved_prefix=options.saved_prefix,
                 ),

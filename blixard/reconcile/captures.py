@@ -18,7 +18,6 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.replicated.rollbacks import (
-    ROLLBACKS_LEVEL,
     Captures,
     RecordCaptures,
     ReportRollback,
@@ -122,7 +121,7 @@ class CaptureMarkers:
     def _local_vm(self, uuid: str) -> VmRecord | None:
         state = self._state()
         vm = state.vms.get(uuid)
-        return vm if vm and vm.node == self._node and state.level >= ROLLBACKS_LEVEL else None
+        return vm if vm and vm.node == self._node else None
 
     async def _read(self, disks: Iterable[StoredDisk]) -> dict[str, int]:
         """Return the markers by volume name. A lost disk or a damaged marker proves nothing."""

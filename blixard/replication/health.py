@@ -1,8 +1,6 @@
 """Stores the known integrity of a replica in a file beside the replica's index file.
 
-The data is not in the index, because Blixard 0.10.0 must still be able to read the index after a
-downgrade. That version does not update the health file or the block checksums. It deletes those
-files when it opens a replica, so they cannot become stale. Every function blocks.
+Every function blocks.
 
 A scrub reads a whole replica and compares each block with its checksum.
 """

@@ -76,8 +76,7 @@ def _check_node(state: ClusterState, desired: DesiredVm) -> None:
     :raises BlixardError: if the node is unusable.
 
     If the VM exists on another node, the requested node becomes the VM's home, and the VM stays
-    where it is until it is migrated. Such a request is refused while some node runs a version
-    without home nodes (below PLACEMENT_LEVEL).
+    where it is until it is migrated.
     """
     requested = desired.on_node or desired.home
     if requested in {"", ANY_NODE} or desired.state is DesiredState.ABSENT:
@@ -87,17 +86,6 @@ def _check_node(state: ClusterState, desired: DesiredVm) -> None:
         field = "on_node" if desired.on_node else "home"
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {requested} (nodes: {known})", field=field
-        )
-    existing = state.vm(desired.spec.name) or (
-        state.vm(desired.clone_of) if desired.clone_of else None
-    )
-    if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != requested:
-        same = existing.name == desired.spec.name
-        verb, advice = ("is", ": migrate the VM first") if same else ("can only be cloned", "")
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"VM {existing.name} {verb} on node {existing.node}{advice}",
-            field="on_node",
         )
 
 

@@ -6,20 +6,16 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon.host import node_report
 from blixard.hypervisor.fake import content
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.problem import Problem
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmReport
 from blixard.model.vm import DesiredState, SnapshotState, VmState, WaitCondition
 from blixard.model.volume import DeletionProtection, VolumeReport, VolumeState
-from blixard.reconcile.cluster import members
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.lost_disks import assume_all_created, has_had_root_disk, lost_disks
 from tests.support.clusters.in_process_node import InProcessNode
@@ -69,24 +65,17 @@ async def take_snapshot(node: InProcessNode) -> None:
     await node.until(lambda: node.vm("web1").kept_snapshots[0].state is SnapshotState.READY)
 
 
-@pytest.mark.parametrize("level", [20, c.FEATURE_LEVEL])
-async def test_vm_without_an_image_gets_no_blank_disk(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int
-) -> None:
-    for module in (c, node_report, members):
-        monkeypatch.setattr(module, "FEATURE_LEVEL", level)
+async def test_vm_without_an_image_gets_no_blank_disk(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
     await node.start()
     try:
-        assert node.state.level == level
         await init(node)
         full = BlixardError(Code.RESOURCE_EXHAUSTED, "injected")
         node.fail = lambda operation, uuid: full if operation == "define" else None
         await node.apply(disk_mib=8, boot_order=("network",))
         await node.until(lambda: node.vm("web1").state is VmState.FAILED)
         node.fail = lambda operation, uuid: None
-        if level > 20:
-            await reinstall(node)
+        await reinstall(node)
         await start(node)  # A failed creation is no loss.
         assert node.vm("web1").root_disk_created is UNSET
         content.write(disk(node), 0, b"installed")

@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any
-
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Observation
@@ -14,7 +10,6 @@ from blixard.hypervisor.fake.domains import MACHINE
 from blixard.model import requests as r
 from blixard.model.errors import Code
 from blixard.model.machine_layout import (
-    LAYOUT_LEVEL,
     MachineLayout,
     nic_key,
     root_ports,
@@ -26,7 +21,6 @@ from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.reconcile.vm.domain import guest_layout
-from blixard.reconcile.vm.machine_layout import report_layout
 from blixard.scheduler.vm.machine_layout import usable_layout
 from tests.backups.test_drills import start_endless_drill
 from tests.services.cluster.test_platform import raise_platform, set_vm_platform
@@ -67,15 +61,6 @@ async def test_an_existing_domain_is_learned_without_a_new_definition(
     await node.apply(description="wakes the worker")
     await node.until(lambda: node.vm("web1").layout == layout_for(before))
     assert node.vm("web1").config_revision == before.config_revision
-
-
-async def test_nothing_is_reported_until_all_nodes_are_upgraded(node: InProcessNode) -> None:
-    vm, older = node.vm("web1"), replace(node.state, level=LAYOUT_LEVEL - 1)
-    observed = await node.backend.observe(vm.uuid)
-    assert observed is not None
-    ports: Any = SimpleNamespace(state=lambda: older, propose=node.propose)
-    await report_layout(ports, vm, replace(observed, layout=layout_for(vm)))
-    assert node.vm("web1").layout is UNSET
 
 
 async def test_copies_keep_the_layout_and_the_baseline(node: InProcessNode) -> None:
@@ -129,9 +114,6 @@ async def test_what_the_cluster_cannot_provide_is_dropped(node: InProcessNode) -
     vm = node.vm("web1")
     layout = layout_for(vm)
     assert usable_layout(node.state, layout) == (layout, ())
-
-    kept, (warning,) = usable_layout(replace(node.state, level=LAYOUT_LEVEL - 1), layout)
-    assert kept is UNSET and "upgraded" in warning
 
     newer = replace(layout, machine="pc-q35-99.0")
     kept, (warning,) = usable_layout(node.state, newer)

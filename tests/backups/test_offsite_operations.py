@@ -17,7 +17,7 @@ from blixard.model.offsite import (
 )
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.problem import ProblemKind
-from blixard.reconcile.backup import offsite_loop, operations
+from blixard.reconcile.backup import offsite_loop
 from blixard.services.backup.schedule_authorization import SchedulePolicies
 from blixard.state.backup import operations as rules
 from tests.services.backup.test_schedules import audit_lines
@@ -95,16 +95,6 @@ async def test_a_failed_run_is_one_problem(
     problems = (await client_of(node).problems()).problems
     kinds = [problem.kind for problem in problems if problem.detail == operation.message]
     assert kinds == [ProblemKind.OFFSITE_COPY_FAILING]
-
-
-async def test_a_run_has_no_operation_until_all_nodes_know_its_kind(
-    node: InProcessNode, ends: Ends, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(operations, "OFFSITE_OPERATIONS_LEVEL", node.state.level + 1)
-    for _ in range(2):
-        ends.put_nowait(OffsiteResult())
-    assert (await client_of(node).run_offsite_copy("far")).run.number == 2
-    assert len(node.state.backup_operations) == 1
 
 
 async def test_a_run_fails_with_its_daemon(node: InProcessNode, ends: Ends) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 from pathlib import Path
 
@@ -24,7 +23,6 @@ from tests.services.backup.test_schedules import (
     stored_backups,
 )
 from tests.support.clusters.in_process_node import InProcessNode
-from tests.support.programs.released_versions import extract_version
 from tests.support.vm.backup_operations import client_of
 from tests.support.vm.backups import (
     back_up,
@@ -40,7 +38,6 @@ from tests.support.vm.backups import (
     verify_backups,
 )
 from tests.support.waiting import until
-from tests.system.compatibility.version import V0_16, run_with
 from tests.system.permissions.test_actions import set_policy
 
 
@@ -165,15 +162,3 @@ async def test_list_respects_tenants_and_policies(node: InProcessNode) -> None:
     reply = await client_of(node, Role.OPERATOR).list_recovery_points("web1", timeout_seconds=600)
     assert [point.kind for point in reply.points] == [PointKind.DISKS]
     assert "policies deny access" in reply.warnings[0]
-
-
-@pytest.mark.long
-async def test_version_0_16_reads_a_store_with_findings(
-    node: InProcessNode, key: Path, tmp_path: Path
-) -> None:
-    backup_id = await drilled_backup(node, "false")
-    program = await asyncio.to_thread(extract_version, V0_16.commit, tmp_path / "program")
-    cli = "import sys; from blixard.cli.main import main; sys.exit(main(sys.argv[1:]))"
-    arguments = f"vm backup extract {store_path(node)} web1 --key {key} --to {tmp_path}/out"
-    output = await asyncio.to_thread(run_with, program, "-c", cli, *arguments.split())
-    assert f"backup {backup_id} of web1 is in" in output

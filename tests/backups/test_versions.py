@@ -8,10 +8,11 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
+import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.data_version import DATA_VERSIONS_LEVEL, DataVersion
+from blixard.model.data_version import DataVersion
 from blixard.model.recovery_point import PointKind, RecoveryPoint, rank_points
 from blixard.model.schedule import Retention
 from blixard.model.vm_backup import VmBackup, backup_id, backup_point, rank_backups
@@ -32,9 +33,12 @@ async def misdated_backup(node: InProcessNode, years: int, **overrides: Any) -> 
     return (await take_backup(ports, uuid, store="", backup_id=backup_id(at_ms, ""))).backup
 
 
-async def test_last_backup_is_restored_and_retained(node: InProcessNode) -> None:
-    old_state = replace(node.state, level=DATA_VERSIONS_LEVEL - 1)
-    unversioned = await misdated_backup(node, 2, state=lambda: old_state)
+async def test_last_backup_is_restored_and_retained(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as old_release:
+        old_release.setattr("blixard.reconcile.backup.create.version_after", lambda *_: UNSET)
+        unversioned = await misdated_backup(node, 2)
     assert unversioned.version is UNSET
     ahead, _, latest_date = await misdated_backup(node, 1), await back_up(node), await back_up(node)
     assert latest_date.incremental

@@ -57,7 +57,7 @@ class World:
 
     `files` and `disks` are the nodes with the image file and with a disk based on it. `forged` is
     the subset of `files` with forged content. `locks` has (actor, node, kind) for each hold and
-    claim. Commands use the feature level `level`.
+    claim.
     """
 
     state: ClusterState
@@ -67,7 +67,6 @@ class World:
     locks: frozenset[tuple[str, str, str]] = frozenset()
     forged: frozenset[str] = frozenset()
     liars: frozenset[str] = frozenset()
-    level: int = c.PLACING_LEVEL
 
     def key(self) -> tuple[Any, ...]:
         """Identify equivalent worlds. An actor's answers determine its future steps."""
@@ -177,7 +176,7 @@ def _apply_step(world: World, actor: Actor, step: Any) -> World | None:
         case s.ConfirmReplicas():
             answer = tuple(node for node in step.nodes if node in world.files)
         case s.Propose():
-            command = c.Command(level=world.level, at_ms=1, proposer=node, body=step.body)
+            command = c.Command(level=c.FEATURE_LEVEL, at_ms=1, proposer=node, body=step.body)
             state, answer = apply(world.state, command)
             world = replace(world, state=state)
         case s.Fetch():

@@ -289,7 +289,7 @@ async def test_verification_that_cannot_run_shows_its_error_and_continues(
     assert (await failover.result(), failover.record.error) == ("passed", "")
 
 
-async def test_full_check_during_an_upgrade_shows_its_progress(
+async def test_full_check_shows_its_progress(
     guest: Guest, failover: Failover, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def slow(*arguments: Any) -> None:
@@ -298,7 +298,7 @@ async def test_full_check_during_an_upgrade_shows_its_progress(
 
     monkeypatch.setattr(promotion, "verify_data", slow)
     monkeypatch.setattr(promote_replica, "PROGRESS_SECONDS", 0.01)
-    monkeypatch.setattr(promote_replica, "BACKGROUND_VERIFICATION_LEVEL", c.FEATURE_LEVEL + 1)
+    monkeypatch.setattr(promotion, "SMALL_BYTES", 1 << 40)
     await failover.damage()
     failover.request("n2")
     await guest.until(lambda: guest.vm.state is VmState.FAILED)

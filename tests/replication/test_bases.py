@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import msgspec
 import pytest
 from msgspec import UNSET
 
@@ -15,7 +14,6 @@ from blixard.model.replicated import commands as c
 from blixard.model.standby import Protect
 from blixard.model.volume import MIB
 from blixard.reconcile.replication import replicator
-from blixard.replication.protocol import Has, Stored
 from blixard.services.views.replication import replication_status
 from tests.replication.test_failover import (
     fail_over,
@@ -108,13 +106,3 @@ async def test_long_transfer_shows_what_remains(
     assert status is not None
     assert status.copies[0].message.endswith("MiB left)")
     await guest.until(lambda: guest.replica.remaining_bytes is UNSET)
-
-
-@pytest.mark.parametrize("message", [Has(None, 1, None, {}, frozenset({"root"})), Stored(1, "why")])
-def test_messages_are_compatible_with_version_0_13(message: Has | Stored) -> None:
-    *old_fields, new_field = message.__struct_fields__
-    old_type = msgspec.defstruct(type(message).__name__, old_fields, array_like=True, tag=True)
-    old = msgspec.msgpack.decode(msgspec.msgpack.encode(message), type=old_type)
-    new = msgspec.msgpack.decode(msgspec.msgpack.encode(old), type=type(message))
-    assert new.size_bytes == 1
-    assert not getattr(new, new_field)

@@ -6,7 +6,6 @@ import asyncio
 import os
 from pathlib import Path
 
-import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -115,12 +114,7 @@ async def test_a_failover_to_a_replica_with_a_flipped_bit_fails(guest: Guest) ->
     assert not replica_host.layout.vm(guest.uuid).disk.exists()
 
 
-@pytest.mark.parametrize("level_13", [True, False])
-async def test_a_disk_damaged_in_a_crash_does_not_replace_the_replica(
-    guest: Guest, level_13: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    if not level_13:
-        monkeypatch.setattr("blixard.reconcile.vm.disk_checks.INTEGRITY_LEVEL", c.FEATURE_LEVEL + 1)
+async def test_a_disk_damaged_in_a_crash_does_not_replace_the_replica(guest: Guest) -> None:
     await with_volume(guest)
     source, good, checkpoint = guest.hosts["n1"], guest.disks(), guest.replica.checkpoint
     volume = source.layout.volume(VOLUME.uuid)
@@ -131,7 +125,7 @@ async def test_a_disk_damaged_in_a_crash_does_not_replace_the_replica(
     guest.change(power=Power.RUNNING)
     await guest.until(lambda: "blixard vm recover web1" in guest.vm.report.message)
     assert (guest.replica.checkpoint, await guest.promoted_disks()) == (checkpoint, good)
-    assert bool(known_damage(guest.vm)) is level_13
+    assert known_damage(guest.vm)
 
 
 async def test_a_failover_keeps_the_damaged_disk_and_replication_resumes(guest: Guest) -> None:

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import extents
@@ -19,7 +18,6 @@ from blixard.model.vm import Power, VmState
 from blixard.model.volume import MIB
 from blixard.reconcile.migration import loop
 from blixard.reconcile.vm import worker
-from blixard.scheduler.placement.onto_replica import replica_blocker
 from tests.replication.test_failover import (
     fail_over,
     restart_source,
@@ -262,8 +260,3 @@ async def test_a_drain_prefers_the_node_with_the_replica(guest: Guest) -> None:
     await guest.hosts.vm("large", node=target)  # Without the replica, the other node would win.
     await guest.hosts.wait_finished(guest.hosts.drain("n1"))
     assert (guest.vm.node, guest.replica.node) == (target, "n1")
-
-
-async def test_an_older_cluster_does_not_use_the_replica(guest: Guest) -> None:
-    older = replace(guest.hosts.state, level=c.ONTO_REPLICA_LEVEL - 1)
-    assert "older version" in replica_blocker(older, guest.vm, guest.replica.node)

@@ -95,17 +95,14 @@ async def test_batch_is_due_with_its_first_entry_and_is_retried(
     await cancel_and_wait(task)
 
 
-@pytest.mark.parametrize("has_level", [True, False])
-async def test_periodic_updates_use_batches_once_all_nodes_can_read_them(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_level: bool
+async def test_periodic_updates_use_batches(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source_loop, "BATCH_VMS_MIN", 1)
     (tmp_path / "tiny").write_bytes(b"i" * 512)
     hosts = Hosts(tmp_path)
     await hosts.start()
     try:
-        if not has_level:
-            monkeypatch.setattr(source_loop, "REPLICA_BATCH_LEVEL", hosts.state.level + 1)
         uuid = (await hosts.vm(protect=Protect(copies=1, every_seconds=1))).uuid
         await hosts.until(lambda: hosts.state.vms[uuid].has_copy)
         propose, proposed = hosts.log.propose, list[type]()
@@ -117,10 +114,7 @@ async def test_periodic_updates_use_batches_once_all_nodes_can_read_them(
         monkeypatch.setattr(hosts.log, "propose", record)
         first = hosts.state.vms[uuid].standbys
         await hosts.until(lambda: hosts.state.vms[uuid].standbys != first)
-        assert (AdvanceReplicas in proposed, ReportStandbys in proposed) == (
-            has_level,
-            not has_level,
-        )
+        assert (AdvanceReplicas in proposed, ReportStandbys in proposed) == (True, False)
         proposed.clear()
         await hosts["n1"].source_loop.send_last_changes(uuid)
         assert ReportStandbys in proposed, "the last changes before a stop wait for no batch"

@@ -31,24 +31,20 @@ def test_a_restored_vm_is_unexamined_also_after_an_upgrade(level: int) -> None:
     assert status(state.vms["web"], state).unexamined
 
 
-@pytest.mark.parametrize("level", LEVELS)
-def test_damage_outlasts_other_errors(level: int) -> None:
+def test_damage_outlasts_other_errors() -> None:
     replica = StandbyRecord("n2")
     for failure in (
         ReplicaDamagedError(Path("disk"), "is missing"),
         BlixardError(Code.UNAVAILABLE, "timed out"),
     ):
-        error, fault = replica_error_after(replica, failure, level)
+        error, fault = replica_error_after(replica, failure)
         replica = replace(replica, error=error, fault=fault)
         assert replica.is_damaged
-        assert (fault is UNSET) is (level < REPORT_CAUSES_LEVEL)
 
 
 def test_the_wording_of_a_replica_error_decides_nothing() -> None:
     full = BlixardError(Code.RESOURCE_EXHAUSTED, DAMAGED, reason=Reason.NODE_FULL)
-    assert (
-        replica_error_after(StandbyRecord("n2"), full, REPORT_CAUSES_LEVEL)[1] is ReplicaFault.FULL
-    )
+    assert replica_error_after(StandbyRecord("n2"), full)[1] is ReplicaFault.FULL
     cluster = HaCluster()
     cluster.add_vm()
     cluster.commit(LoseStandby("web", "n2", "c", "other words", ReplicaFault.DAMAGED), "n2")

@@ -10,7 +10,6 @@ from __future__ import annotations
 import errno
 import socket
 import struct
-import sys
 from collections.abc import Sequence
 from enum import StrEnum, auto
 
@@ -43,7 +42,6 @@ class Operation(StrEnum):
 
     A daemon whose files were replaced starts the IO process of another version, which refuses the
     names that it does not know. An operation therefore needs a new name when its meaning changes.
-    Versions up to 0.17.0 send numbers, whose meanings differ between those versions.
     """
 
     LIST = auto()
@@ -164,8 +162,6 @@ def receive_request(connection: socket.socket) -> tuple[Request, int, SharedDesc
             return request, payload_bytes, next(iter(descriptors), None)
         except msgspec.ValidationError:
             receive_bytes(connection, payload_bytes)
-            # Older daemons, such as 0.13.0, show only the errno, so the journal gets the remedy.
-            sys.stderr.write(f"refusing to access a backup store, because {_OTHER_VERSION}\n")
             send(connection, Reply(errno=errno.EPROTONOSUPPORT, message=_OTHER_VERSION))
 
 

@@ -86,7 +86,6 @@ class SiteRecovery:
         cluster = await self._client.members()
         listed, self._to_add = await self._list_vms(), set(to_add)
         self._site = self._site._replace(
-            level=cluster.level,
             members={member.name for member in cluster.members},
             recorded={vm.uuid for vm in listed},
         )

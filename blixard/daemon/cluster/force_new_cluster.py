@@ -114,12 +114,6 @@ def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
     :raises BlixardError: FAILED_PRECONDITION if the daemon is running or the log holds no state.
     """
     data_dir, name = Path(settings.node.data_dir), settings.node.name
-    if state_of(data_dir / "raft") is DirectoryState.SINGLE_NODE:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"{data_dir / 'raft'} was written by an early Blixard version that supported only "
-            "one node, so there is no lost quorum to recover from: start the daemon",
-        )
     store = RaftStore.open(data_dir / "raft")
     try:
         audit_log = _open_audit_log(settings)

@@ -20,18 +20,14 @@ MIB = 1024**2
 GIB = 1024**3
 
 
-def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
-    """Create the store without opening it.
-
-    :param level: returns the cluster's feature level, a version number for the features that all
-        nodes support.
-    """
+def make_store(settings: Settings) -> ImageStore:
+    """Create the store without opening it."""
     return ImageStore(
         Path(settings.p2p.image_cache_dir),
         max_bytes=settings.p2p.max_cache_size_gb * GIB,
         max_virtual_size_bytes=settings.images.max_virtual_size_gb * GIB,
         check_tables=Qcow2Checker(image_sandbox()),
-        manifest_kind=lambda: HashKind.for_level(level()),
+        manifest_kind=HashKind.BLAKE3,
     )
 
 

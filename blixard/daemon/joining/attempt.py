@@ -29,16 +29,13 @@ _FILE = "attempt"
 
 
 class JoinAttempt(msgspec.Struct, frozen=True, kw_only=True):
-    """A join request and its private keys. ``repr`` omits the keys.
-
-    `peer_key_pem` is empty in an attempt started by a version before 0.4.0.
-    """
+    """A join request and its private keys. ``repr`` omits the keys."""
 
     request_id: str
     token_id: str
     request: JoinClusterRequest
     key_pem: bytes
-    peer_key_pem: bytes = b""
+    peer_key_pem: bytes
 
     def __repr__(self) -> str:
         return f"Attempt({self.request_id!r}, token_id={self.token_id!r})"
@@ -88,7 +85,7 @@ def load_or_create(
             == (token_id, name, address, witness)
         ):
             return stored
-        if stored is not None and stored.peer_key_pem and stored.request.name == name:
+        if stored is not None and stored.request.name == name:
             # The cluster may have admitted the stored attempt, and knows the host by that key.
             peer_key = peer_key or read_peer_key(stored.peer_key_pem)
         shutil.rmtree(directory)

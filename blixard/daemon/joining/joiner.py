@@ -240,29 +240,15 @@ class Joiner:
                 timeout_seconds=_JOIN_TIMEOUT_SECONDS,
             )
         except BlixardError as error:
-            if (retry := await self._amended(request, error, relay_connected)) is not None:
-                return await self._request_admission(caller, request_id, retry)
+            needs_relay = error.field == "address" and error.code is not Code.INVALID_ARGUMENT
+            may_connect = bool(request.relays) and not relay_connected
+            if needs_relay and may_connect and await self._relay_connects():
+                return await self._request_admission(caller, request_id, request)
             if error.code not in _INCONCLUSIVE_CODES:
                 await in_thread(partial(attempt.discard, self._data_dir))
             raise
         assert isinstance(reply, JoinClusterReply)
         return reply
-
-    async def _amended(
-        self, request: JoinClusterRequest, error: BlixardError, relay_was_connected: bool
-    ) -> JoinClusterRequest | None:
-        """Return a request that may succeed after `error`, or None if there is none."""
-        if error.code is Code.INVALID_ARGUMENT:
-            # A member with an older version rejects the fields that it does not know, so retry
-            # without them. The field `shows` (the fingerprint of this host's certificate) was added
-            # in version 0.6.0, and `relays` at cluster feature level 15. A request with `relays`
-            # always contains the `witness` field too, so an old member may reject `witness` before
-            # `relays`.
-            if error.field in ("relays", "witness") and request.relays:
-                return replace(request, relays=())
-            return replace(request, shows="") if error.field == "shows" and request.shows else None
-        needs_relay = error.field == "address" and bool(request.relays) and not relay_was_connected
-        return request if needs_relay and await self._relay_connects() else None
 
     def _begin_attempt(self, presented: PresentedEnrolment, *peer_host: str) -> JoinAttempt:
         address = member_address(self._settings.cluster, *peer_host)

@@ -40,18 +40,7 @@ async def rejoin(settings: Settings, addresses: Sequence[str], token: str) -> No
 
 async def _stage(settings: Settings, addresses: Sequence[str], token: str) -> None:
     cluster_id = await in_thread(partial(_check_rejoin, settings, token))
-    try:
-        await Joiner(settings, old_cluster_id=cluster_id).stage(addresses, token)
-    except BlixardError as error:
-        if (error.code, error.field) != (Code.ALREADY_EXISTS, "name"):
-            raise
-        # At an older feature level, the cluster advises a removal, which deletes the VMs' records.
-        name = settings.node.name
-        why = (
-            f"{name} is already a member: to keep its VMs, use a token from 'blixard cluster token "
-            f"create --replace {name}'"
-        )
-        raise BlixardError(error.code, why) from error
+    await Joiner(settings, old_cluster_id=cluster_id).stage(addresses, token)
 
 
 def _check_rejoin(settings: Settings, token: str) -> str:

@@ -66,12 +66,6 @@ class Renewal:
                 request_id=self._request_id,
                 timeout_seconds=_TIMEOUT_SECONDS,
             )
-        except BlixardError as error:
-            # An older node either rejects `renew`, or ignores it and advises removing the member.
-            if error.field == "renew" or error.code is Code.ALREADY_EXISTS:
-                why = "the other nodes cannot renew a certificate with a token: upgrade them first"
-                raise BlixardError(Code.FAILED_PRECONDITION, why) from error
-            raise
         finally:
             await caller.close()
         assert isinstance(reply, JoinClusterReply)

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import msgspec
 from cryptography import x509
-from msgspec.structs import asdict
 
 from blixard.config.node_name import NAME_FILE, name_file
 from blixard.consensus.etcd.directory import create as create_on_etcd
@@ -86,7 +85,7 @@ def stage(
     else:
         member_ids = [member.id for member in reply.members] if reply.agent else ()
         create_for_join(staged / "raft", log_identity, member_ids)
-    keyfiles.write(staged / MEMBERS_FILE, _encode_members(reply.members))
+    keyfiles.write(staged / MEMBERS_FILE, msgspec.json.encode(reply.members))
     keyfiles.write(staged / _OLD_CLUSTER_FILE, old_cluster_id.encode())
     return identity
 
@@ -166,16 +165,6 @@ def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
         return ()
 
 
-def _encode_members(members: tuple[MemberAddress, ...]) -> bytes:
-    """Encode the members.
-
-    Empty fields are omitted, so that an older Blixard version can read the file.
-    """
-    return msgspec.json.encode(
-        [{name: value for name, value in asdict(member).items() if value} for member in members]
-    )
-
-
 def _pki_files(
     join_attempt: JoinAttempt, reply: JoinClusterReply, identity: NodeIdentity
 ) -> dict[str, bytes]:
@@ -183,32 +172,19 @@ def _pki_files(
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())
     is_valid = matches_key(certificate, key) and is_signed_by(certificate, ca)
-    # Accept a certificate without a peer ID (the node's Ed25519 public key), because the issuing
-    # node omits that ID if it runs a version before 0.4.0. This node then renews the certificate at
-    # startup.
-    accepted_peer_ids = (
-        "",
-        id_of(read_peer_key(join_attempt.peer_key_pem)) if join_attempt.peer_key_pem else "",
-    )
     if (
         not is_valid
         or identity_of(certificate) != identity
-        or certified_id(certificate) not in accepted_peer_ids
+        or certified_id(certificate) != id_of(read_peer_key(join_attempt.peer_key_pem))
     ):
         raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
     secrets = decrypt_secrets(reply.secrets, key, identity)
     is_witness = join_attempt.request.witness
-    if is_witness and secrets.state_key:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"the cluster runs a version without witnesses, and admitted {identity.name} as an "
-            f"ordinary node: remove {identity.name} there, upgrade the cluster, and join again",
-        )
     files = authority.file_contents(reply.ca_certificate.encode(), secrets.ca_key or None)
     files[NAME_FILE] = f"{identity.name}\n".encode()
     files[NODE_FILE] = node_file(key, certificate, ca)
     files |= {WITNESS_FILE: b""} if is_witness else {KEY_FILE: secrets.state_key}
-    return files | ({PEER_KEY: join_attempt.peer_key_pem} if join_attempt.peer_key_pem else {})
+    return files | {PEER_KEY: join_attempt.peer_key_pem}
 
 
 def _unused_directory(parent: Path, cluster: str) -> Path:

@@ -141,10 +141,6 @@ class NativeTlsMigrations:
     ) -> tuple[TunnelOffer, NativeOffer]:
         """See `NativeTls`."""
         self.check_ready()
-        if not request.multifd:
-            raise unavailable_error(
-                f"node {source} runs a version of Blixard that may use native TLS without multifd"
-            )
         if operation in self._incoming:
             await self._incoming[operation][1].close()
         attempt = NativeAttempt(self._host)
@@ -244,7 +240,7 @@ class NativeSource:
         self._channels = channels
         self._key = certificates.new_key()
         public_key = migration_certificates.public_key_pem(self._key)
-        self.request = NativeRequest(ports=ports, public_key=public_key, multifd=True)
+        self.request = NativeRequest(ports=ports, public_key=public_key)
 
     async def lock(self) -> None:
         """See `OutgoingAttempt`."""

@@ -16,11 +16,7 @@ from blixard.security.tls import load_pems
 
 IMAGE_ALPN = "blixard/image-lane/1"
 TUNNEL_ALPN = "blixard/tunnel/1"
-"""The ALPN names of the data channel protocols.
-
-Never use the name ``blixard/image-lane/2``. A client of Blixard 0.10.0 prefers that name to
-`IMAGE_ALPN`. If the server selected that name, such a client would stop using TLS.
-"""
+"""The ALPN names of the data channel protocols."""
 
 
 class Peer(msgspec.Struct, frozen=True, kw_only=True):

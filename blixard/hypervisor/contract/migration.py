@@ -37,37 +37,33 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param cards: the source type (as in libvirt's XML) and source name of each NIC, by MAC address.
     :param owner: the owner to record in the domain's metadata, which identifies the backend that
         manages the domain.
-    :param direct_io: whether to open all disks with O_DIRECT. Used only if one of the hosts has a
-        version before 0.17.0.
-    :param buffered_disks: the paths of the disks that must be opened without O_DIRECT; None if the
-        target has a version before 0.17.0.
+    :param buffered_disks: the paths of the disks that must be opened without O_DIRECT.
     :param name: the domain's name on the target. The name on the source differs if the VM was
         renamed while its guest was running.
     :param live: True for a live migration, False for an offline migration.
     :param since: '' if the target starts with empty disks. Otherwise the target starts with a
         replica of the disks, and `since` names the checkpoint (point in time) of that replica. See
         `blixard.hypervisor.contract.changes`.
-    :param accepts_snapshots: whether a live migration may bring the guest's snapshots. If not, the
-        live migration of a guest with snapshots fails.
+    :param accepts_snapshots: always true. Without it, a source of version 0.19.0 does not migrate a
+        running guest that has snapshots.
     :param root_path: the root disk, if it is in a storage pool.
-    :param base_format: the format of the base image; '' if the target has an older version.
+    :param base_format: the format of the base image.
     """
 
     name: str
     directory: str
     base_path: str
+    base_format: str
     owner: str
     cdrom_path: str = ""
     volumes: Mapping[str, str] = {}
     cards: Mapping[str, tuple[str, str]] = {}
-    direct_io: bool = True
     live: bool = True
     drivers_path: str = ""
     since: str = ""
-    accepts_snapshots: bool = False
+    accepts_snapshots: bool = True
     root_path: str = ""
-    base_format: str = ""
-    buffered_disks: tuple[str, ...] | None = None
+    buffered_disks: tuple[str, ...] = ()
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):

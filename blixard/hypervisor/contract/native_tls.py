@@ -44,8 +44,7 @@ class ProbeOffer(msgspec.Struct, frozen=True, kw_only=True):
     An empty `host` means the address that the target has as a cluster member.
 
     `compression_threads` is how many threads can decompress memory at once. It is 0 if the target
-    refuses compression, and versions up to 0.13.0 do not send this field. Only a target that
-    accepts compression lets the source measure the link.
+    refuses compression. Only a target that accepts compression lets the source measure the link.
     """
 
     host: str
@@ -57,12 +56,12 @@ class NativeRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The source's request: the probed ports, and its public key (PEM) for this attempt.
 
     `multifd` promises that the source uses multifd, without which native TLS can crash QEMU.
-    Versions up to 0.13.0 do not always use multifd, and do not send this field.
+    It is always true, and a target of version 0.19.0 refuses a request without it.
     """
 
     ports: PortPair
     public_key: bytes
-    multifd: bool = False
+    multifd: bool = True
 
 
 class NativeOffer(msgspec.Struct, frozen=True, kw_only=True):

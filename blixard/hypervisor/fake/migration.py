@@ -70,10 +70,10 @@ class FakeMigration(FakeDomains):
             name=domain.name,
             directory=domain.directory,
             base_path=domain.overlay.base_path,
+            base_format=domain.overlay.base_format,
             owner="",
             volumes={disk.name: disk.path for disk in domain.disks},
             live=live,
-            accepts_snapshots=True,
         )
 
     async def send(
@@ -184,9 +184,6 @@ class FakeMigration(FakeDomains):
         try:
             await self.reader_lock.end(uuid, "the guest is migrating to another host")
             if snapshots := await self._snapshots_to_send(record):
-                if not layout.accepts_snapshots:
-                    message = f"{record.domain.name} has the snapshots {', '.join(snapshots)}"
-                    raise BlixardError(Code.FAILED_PRECONDITION, message)
                 await target._accept_snapshots(snapshots, expected)
                 for domain in (expected, record.domain):
                     note = VmFiles(Path(domain.directory)).snapshot_note

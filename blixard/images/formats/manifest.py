@@ -22,7 +22,6 @@ from blake3 import blake3
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES
 from blixard.images.formats.compression import deflate_metadata, inflate_metadata
 from blixard.model.errors import invalid
-from blixard.model.replicated.levels import WITNESSES_LEVEL
 
 CHUNK_BYTES = 64 << 10
 DIGEST_BYTES = 32
@@ -38,11 +37,6 @@ class HashKind(StrEnum):
     def from_digest(cls, digest: str) -> HashKind:
         """Return the kind of the manifest that has this digest."""
         return cls.BLAKE3 if digest.startswith(f"{cls.BLAKE3}:") else cls.SHA256
-
-    @classmethod
-    def for_level(cls, level: int) -> HashKind:
-        """Return the fastest kind that all nodes support at this cluster feature level."""
-        return cls.BLAKE3 if level >= WITNESSES_LEVEL else cls.SHA256
 
     def format_digest(self, digest: bytes) -> str:
         """Format a manifest digest for records: hex digits, prefixed by ``blake3:`` for BLAKE3."""
@@ -74,20 +68,6 @@ def chunk_digest(data: bytes | bytearray | memoryview, kind: HashKind = HashKind
 def zero_digest(length: int, kind: HashKind = HashKind.SHA256) -> bytes:
     """Return the digest of a chunk of ``length`` zeros."""
     return chunk_digest(bytes(length), kind)
-
-
-def digest_at_level(digest: str, level: int) -> str:
-    """Return `digest` if its hash algorithm is supported at feature level `level`, otherwise ''.
-
-    The feature level is the set of features that every node of the cluster supports. The check is
-    needed because a joining host may come from a cluster with a higher level. The host's image
-    store may then contain manifests of a newer kind.
-    """
-    return (
-        digest
-        if HashKind.from_digest(digest) in {HashKind.SHA256, HashKind.for_level(level)}
-        else ""
-    )
 
 
 def digest_bytes(digest: str) -> bytes:

@@ -332,7 +332,6 @@ class ImageFetch:
                 max(1, len(holders)),
                 kinds,
                 locality_of(node, self.order),
-                accepts_batches=True,
             )
             link.send(m.encode(begin))
             if state is None:

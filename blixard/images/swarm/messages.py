@@ -47,11 +47,10 @@ class Begin(Message, tag=0, frozen=True):
     :param manifest: whether the serving side must send the manifest first.
     :param place: the serving node's index in the fetching side's list of holders. `places` is the
         length of that list. The index lets each holder start with different pieces.
-    :param kinds: the accepted hash algorithms for the manifest. Older Blixard versions, which
-        support only SHA-256, neither send nor read this field.
-    :param locality: where the fetching side is. Older Blixard versions ignore this field.
-    :param accepts_batches: whether a `PieceData` may cover several pieces. Older Blixard versions
-        neither send nor read this field.
+    :param kinds: the accepted hash algorithms for the manifest.
+    :param locality: where the fetching side is.
+    :param accepts_batches: always true. Without it, version 0.19.0 sends each piece in its own
+        `PieceData`.
     """
 
     manifest: bool
@@ -60,7 +59,7 @@ class Begin(Message, tag=0, frozen=True):
     places: Annotated[int, msgspec.Meta(ge=1)] = 1
     kinds: Annotated[tuple[HashKind, ...], msgspec.Meta(min_length=1)] = (HashKind.SHA256,)
     locality: Locality = Locality.NEARBY
-    accepts_batches: bool = False
+    accepts_batches: bool = True
 
 
 class ManifestPart(Message, tag=1, frozen=True):
@@ -114,10 +113,10 @@ class HavePieces(Message, tag=5, frozen=True):
     :param partly: true if the sender has the complete image but announces only some of its pieces,
         and announces more as the fetching side reports received pieces in `RequestPieces`.
     :param claimed: the pieces that the sender has requested from another region; see
-        `blixard.images.swarm.regions`. Older Blixard versions ignore this field.
+        `blixard.images.swarm.regions`.
     :param chunks: single chunks that the sender has fetched because a guest is reading the image,
         as pairs of a piece and a bit mask. These chunks can be requested although their piece is
-        incomplete. Older Blixard versions ignore this field.
+        incomplete.
     """
 
     pieces: tuple[int, ...]

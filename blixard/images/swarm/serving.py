@@ -52,7 +52,6 @@ class ReaderSession:
         self._claim_count = 0
         self._chunk_count = 0
         self._is_distant = False
-        self._accepts_batches = False
         self._requests: deque[tuple[int, int]] = deque()
         self._urgent_requests: deque[tuple[int, int]] = deque()
         self._changed = threading.Condition()
@@ -65,7 +64,6 @@ class ReaderSession:
         """
         self._rank = priority_rank(begin.priority)
         self._is_distant = begin.locality is not m.Locality.NEARBY
-        self._accepts_batches = begin.accepts_batches
         if not self._shared.join(self._reader, self._link.peer, begin, self._wake):
             self._announce_readers()
             return send_refusal(
@@ -213,7 +211,7 @@ class ReaderSession:
         single pieces, because the reader can pass on a piece only once its frame is complete.
         """
         masks: list[int] = []
-        if not self._accepts_batches or not self._patch_encoder.is_link_fast:
+        if not self._patch_encoder.is_link_fast:
             return masks
         for following in range(piece + 1, piece + self._shared.pieces.pieces_per_batch):
             if not self._requests or self._requests[0][0] != following:

@@ -38,7 +38,7 @@ from blixard.hypervisor.host.layout import volume_uuid
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.backup_findings import Finding, verdict_of
-from blixard.model.data_version import DATA_VERSIONS_LEVEL, UNVERSIONED, DataVersion, version_after
+from blixard.model.data_version import UNVERSIONED, DataVersion, version_after
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.quiesce import Quiesce
@@ -444,8 +444,6 @@ class _BackupJob:
         self, captured: _CheckpointState, recent: Sequence[VmBackup]
     ) -> DataVersion | UnsetType:
         state = self._ports.state()
-        if state.level < DATA_VERSIONS_LEVEL:  # An older node may take the VM's next backup.
-            return UNSET
         own = (backup for backup in recent if backup.cluster_id == state.cluster_id)
         previous = max((backup.version or UNVERSIONED for backup in own), default=UNVERSIONED)
         return version_after(previous, captured.log_position)

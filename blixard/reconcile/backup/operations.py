@@ -1,7 +1,7 @@
 """Runs this node's backups, restores, drills and off-site runs, and records them as operations.
 
 The work runs in a task that belongs to the node and not to a call, so the work can outlive its
-caller. Below the feature level of its kind, the work runs in the same way, but has no record.
+caller.
 """
 
 from __future__ import annotations
@@ -18,10 +18,8 @@ from msgspec.structs import replace
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.model.drill import DrillResult
 from blixard.model.errors import BlixardError, Code
-from blixard.model.offsite import OFFSITE_OPERATIONS_LEVEL
-from blixard.model.operation import OperationKind, OperationState, Progress
+from blixard.model.operation import OperationState, Progress
 from blixard.model.replicated.backup_operations import (
-    BACKUP_OPERATIONS_LEVEL,
     AdvanceBackupOperation,
     BackupOperationRecord,
     BeginBackupOperation,
@@ -98,9 +96,7 @@ class OperationRun(Generic[T]):
         :param commit: commits a command on behalf of the caller; None to commit as this node.
         """
         self.record = self.record or replace(record, created_at_ms=self._ports.now_ms())
-        is_offsite = record.kind is OperationKind.OFFSITE_COPY
-        level = OFFSITE_OPERATIONS_LEVEL if is_offsite else BACKUP_OPERATIONS_LEVEL
-        if self.operation or self._ports.state().level < level:
+        if self.operation:
             return
         self._may_have_record = True
         if self._is_resumed:

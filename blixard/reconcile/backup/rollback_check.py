@@ -18,7 +18,6 @@ from blixard.backups.manifest import BackupLabel
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import OpenStore
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
 
@@ -43,7 +42,7 @@ async def _check_against_store(ports: BackupPorts, store: str) -> None:
     try:
         state = ports.state()
         # Opening a store claims it, which a recovered site must not do on its own.
-        if state.level < ROLLBACKS_LEVEL or len(state.voters()) > 1 or state.restore_pause:
+        if len(state.voters()) > 1 or state.restore_pause:
             return
         if not (uuids := sorted(state.vms_by_node.get(ports.node, ()))):
             return

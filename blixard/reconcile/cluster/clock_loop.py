@@ -31,9 +31,9 @@ AGENT_POLL_SECONDS = 60.0
 class ClockPorts:
     """The dependencies of `ClockLoop`.
 
-    `read_clock` returns a node's clock in Unix milliseconds, or 0 if the node's version does not
-    report it. `read_clock` raises BlixardError if the node is unreachable. `on_polled` runs after
-    each poll, and transfers leadership if this node's clock is wrong.
+    `read_clock` returns a node's clock in Unix milliseconds, and raises BlixardError if the node
+    is unreachable. `on_polled` runs after each poll, and transfers leadership if this node's clock
+    is wrong.
     """
 
     node: str
@@ -106,5 +106,5 @@ class ClockLoop:
     async def _poll_member(self, member: MemberRecord) -> None:
         clocks, began = self._ports.clocks, self._ports.clocks.monotonic()
         with suppress(BlixardError):
-            if now_ms := await self._ports.read_clock(member):
-                clocks.record_reading(member.id, now_ms, (began + clocks.monotonic()) / 2)
+            now_ms = await self._ports.read_clock(member)
+            clocks.record_reading(member.id, now_ms, (began + clocks.monotonic()) / 2)

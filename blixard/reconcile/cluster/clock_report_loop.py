@@ -13,7 +13,7 @@ import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import INTEGRITY_LEVEL, Body, ReportClock
+from blixard.model.replicated.commands import Body, ReportClock
 from blixard.model.replicated.records import Outcome
 from blixard.reconcile.cluster.clock_loop import POLL_SECONDS
 from blixard.reconcile.cluster.clock_skew import Clocks
@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 def pending_clock_report(state: ClusterState, node: str, clocks: Clocks) -> ReportClock | None:
     """Return the report to propose, or None if the state is up to date."""
     member = state.members.get(node)
-    if state.level < INTEGRITY_LEVEL or member is None or node not in state.nodes:
+    if member is None or node not in state.nodes:
         return None
     if not clocks.is_certain:  # A daemon that has just started has not polled the voters yet.
         return None

@@ -10,10 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from msgspec import UNSET, UnsetType
-
 from blixard.model.cluster import CLOCKS_DIFFER_MS
-from blixard.model.replicated.commands import CLOCKS_LEVEL
 from blixard.model.syntax.durations import roughly
 from blixard.state.cluster import ClusterState
 
@@ -182,16 +179,8 @@ class Clocks:
         times = self.acceptable_times_ms()
         return max(known_ms, int(age) - min(max(times) - min(times), SPREAD_MAX_MS))
 
-    def command_ages(
-        self, state: ClusterState, level: int
-    ) -> tuple[int | UnsetType, int | UnsetType]:
-        """Return the fields `age_ms` and `seen_age_ms` for a command that was decided on `state`.
-
-        :param level: the command's feature level (the version of the command format). Commands of
-            older levels have neither field.
-        """
-        if level < CLOCKS_LEVEL:
-            return UNSET, UNSET
+    def command_ages(self, state: ClusterState) -> tuple[int, int]:
+        """Return `age_ms` and `seen_age_ms` for a command that was decided on `state`."""
         return self.age_ms(state.age_ms), state.age_ms
 
     def _view(self) -> _View:

@@ -13,7 +13,6 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.log_disk import (
     RECOVERED_FLUSH_MS,
     SLOW_FLUSH_MS,
-    SLOW_LOG_DISK_LEVEL,
     ReportFlushTime,
 )
 from blixard.model.replicated.records import Outcome
@@ -82,7 +81,7 @@ class FlushReportLoop:
             state, slow_ms = self._state(), self.slow_flush_ms()
             seen, idle_seconds = state, idle_seconds + CHECK_SECONDS if state is seen else 0.0
             member = state.members.get(self._node)
-            if member is None or state.level < SLOW_LOG_DISK_LEVEL:
+            if member is None:
                 continue
             needs_flush = slow_ms and idle_seconds >= REPEAT_SECONDS
             if needs_flush or slow_ms != (member.slow_flush_ms or 0):

@@ -17,7 +17,7 @@ import structlog
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.membership import Membership
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import SILENCE_LEVEL, Body, NoteSilence
+from blixard.model.replicated.commands import Body, NoteSilence
 from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -104,7 +104,7 @@ class LivenessLoop:
     async def _check_nodes(self) -> None:
         ports = self._ports
         state = ports.state()
-        if state.level < SILENCE_LEVEL or len(state.nodes) < 2:
+        if len(state.nodes) < 2:
             return
         member_ids = {name: member.id for name, member in state.members.items()}
         active = {

@@ -13,7 +13,7 @@ import structlog
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait_all
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState, StateDigest
+from blixard.model.replicated.state_check import CheckState, StateDigest
 from blixard.reconcile.cluster.member_loop import MemberPorts
 from blixard.state import codec
 from blixard.state.machine import StateMachine
@@ -50,8 +50,7 @@ class StateCheckLoop:
         while True:
             await asyncio.sleep(self._interval_seconds)
             state = self._machine.state
-            can_compare = state.level >= STATE_CHECK_LEVEL and len(state.members) > 1
-            if can_compare and self._ports.membership.status().is_leader:
+            if len(state.members) > 1 and self._ports.membership.status().is_leader:
                 try:
                     await self._ports.propose(CheckState())
                 except BlixardError as error:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import NamedTuple
 
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL
 from blixard.model.trash import RefusalReason
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
@@ -84,7 +83,6 @@ def _decide_without_record(
         return RefusalReason.NEWER
     if cause is Cause.FORGOTTEN:  # The migration's note identifies the data.
         return Verdict.TRASH
-    # During a rolling upgrade, no data has a description yet.
-    if evidence.is_unknown and (state.level >= DESCRIPTIONS_LEVEL or state.history_gaps):
+    if evidence.is_unknown:
         return RefusalReason.UNKNOWN
     return Verdict.TRASH

@@ -14,7 +14,7 @@ from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.aiokit.watermark import Watch
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, NODE_DATA, DataRef
+from blixard.model.replicated.descriptions import NODE_DATA, DataRef
 from blixard.reconcile.descriptions.changes import changed_data
 from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.state.cluster import ClusterState
@@ -69,11 +69,11 @@ class DescriptionLoop:
             _log.warning("failed to list the descriptions", error=str(error))
             found = {NODE_DATA: ""}
         async for _ in self._watch():
-            if (state := self._state()).level >= DESCRIPTIONS_LEVEL:
-                changed = found | changed_data(seen, state, self._node)
-                async for ref, volume_name in in_slices(changed.items()):
-                    self._enqueue(ref, volume_name)
-                found, seen = {}, state
+            state = self._state()
+            changed = found | changed_data(seen, state, self._node)
+            async for ref, volume_name in in_slices(changed.items()):
+                self._enqueue(ref, volume_name)
+            found, seen = {}, state
 
     def _enqueue(self, ref: DataRef, volume_name: str) -> None:
         if self._descriptions.is_current(ref, volume_name):

@@ -14,7 +14,6 @@ from weakref import WeakValueDictionary
 from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.descriptions import (
-    DESCRIPTIONS_LEVEL,
     NODE_DATA,
     DataRef,
     Description,
@@ -96,8 +95,6 @@ class Descriptions:
     def is_current(self, ref: DataRef, volume_name: str = "") -> bool:
         """Return whether `update` is known to have nothing to do. No IO."""
         state, stored = self._state(), self._stored.get(ref)
-        if state.level < DESCRIPTIONS_LEVEL:
-            return True
         if stored is None or self.is_newer(stored):
             return False
         tables = content.shared_tables(state) if ref == NODE_DATA else ()

@@ -14,7 +14,7 @@ import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import INTEGRITY_LEVEL, ExpireOperation
+from blixard.model.replicated.commands import ExpireOperation
 from blixard.reconcile.drain.loop import BatchPorts
 from blixard.reconcile.migration.deadlines import (
     Elapsed,
@@ -56,7 +56,7 @@ class DeadlineLoop:
                 status = ports.membership.status()
                 if status.term != term or not status.is_leader:
                     term, progress, obstacles = status.term, Stopwatch(), Stopwatch()
-                if status.is_leader and ports.state().level >= INTEGRITY_LEVEL:
+                if status.is_leader:
                     for command in self._due_expiries(progress, obstacles):
                         await self._propose(command)
                 await asyncio.sleep(CHECK_SECONDS)

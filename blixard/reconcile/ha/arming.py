@@ -171,15 +171,14 @@ def keeping_guests(
     )
 
 
-def unlistable(vms: VmSets, instructions: Instructions, *, kills_shared: bool) -> frozenset[str]:
+def unlistable(vms: VmSets, instructions: Instructions) -> frozenset[str]:
     """Return the guests that the guard cannot fence as their pools and their devices require.
 
     The guard must kill a guest that is on a shared pool or has host devices, and freezes any other
     guest. The guard's list records which action applies. If the required action changes, the VM is
     therefore disarmed, and its guest is then listed again with the other action.
     """
-    with_wrong_action = instructions.guarded & (vms.fenced_by_kill ^ instructions.shared)
-    return with_wrong_action if kills_shared else with_wrong_action | vms.fenced_by_kill
+    return instructions.guarded & (vms.fenced_by_kill ^ instructions.shared)
 
 
 def plan_arming(
@@ -192,18 +191,16 @@ def plan_arming(
     ability: Ability,
     acknowledged: bool,
     now: float,
-    kills_shared: bool = True,
 ) -> ArmingPlan:
     """Return the node's next steps.
 
     :param acknowledged: whether the guard enforces `instructions`.
     :param now: the current time on the clock that the lease's deadline refers to.
-    :param kills_shared: whether the guard can fence a guest on a shared pool.
     """
     armed, wanted = vms.armed, frozenset[str]()
     if ability.guard:
         kept = verdicts.undecided & vms.owned & (instructions.guarded | armed)
-        wanted = (verdicts.viable | kept) - unlistable(vms, instructions, kills_shared=kills_shared)
+        wanted = (verdicts.viable | kept) - unlistable(vms, instructions)
     # List new guests only while the lease is valid. Otherwise the guard would freeze them at once.
     is_ready = (
         acknowledged

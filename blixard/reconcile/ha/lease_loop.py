@@ -24,7 +24,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.guard.messages import Instructions
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import SHUTDOWN_LEASES, HaMode
-from blixard.model.replicated.commands import HA_LEVEL, Body
+from blixard.model.replicated.commands import Body
 from blixard.model.replicated.ha import ArmVms, DisarmVms, ReleaseLease, RenewLease
 from blixard.model.replicated.handover import ConfirmHandover
 from blixard.model.replicated.records import VmRecord
@@ -232,7 +232,7 @@ class LeaseLoop:
         async for _ in self._ports.watch():
             state = self._ports.state()
             lease = state.leases.get(self._ports.node)
-            inputs = (lease, state.level, state.ha_disarmed, id(state.members))
+            inputs = (lease, state.ha_disarmed, id(state.members))
             self._refresh_vms()
             if inputs != last:
                 self._wakeup.set()
@@ -368,7 +368,6 @@ class LeaseLoop:
             ability=self._ability(),
             acknowledged=self.guard.is_acknowledged,
             now=self.guard.clock(),
-            kills_shared=self.guard.status is not None and self.guard.status.kills_shared,
         )
 
     def _start_arming(self, plan: ArmingPlan) -> None:
@@ -415,7 +414,7 @@ class LeaseLoop:
 
     def _renew_if_due(self) -> None:
         state, ports, now = self._ports.state(), self._ports, self.guard.clock()
-        if state.level < HA_LEVEL or ports.node not in state.nodes:
+        if ports.node not in state.nodes:
             return
         is_stuck = needs_reset(state, ports.node, self._handovers.vms.values(), self.guard.status)
         if is_stuck and ports.has_only_own_guests():

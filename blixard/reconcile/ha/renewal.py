@@ -30,7 +30,7 @@ class LeasePorts:
     unless the renewal was applied. `has_watchdog` returns whether the configured device exists.
     `on_renewal` is called with ``direct``, ``forwarded`` or ``failed``. `needs_voters` is false if
     the log is in etcd, which has its own quorum. `has_only_own_guests` returns whether a reset
-    would end no foreign guest, which the state may show late or, before RESET_FACTS_LEVEL, never.
+    would end no foreign guest, which the state may show late.
     """
 
     node: str

@@ -28,7 +28,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.host.files import write_private
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import PLACEMENT_LEVEL, ChangeVm
+from blixard.model.replicated.commands import ChangeVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.host.autostart import (
@@ -238,7 +238,7 @@ class AutostartLoop:
             expect_revision=vm.revision,
             spec=vm.spec,
             power=Power.RUNNING,
-            again=True if self._ports.state().level >= PLACEMENT_LEVEL else UNSET,
+            again=True,
         )
         outcome = await self._ports.propose(body)
         current_vm = self._ports.state().vms.get(vm.uuid, vm)

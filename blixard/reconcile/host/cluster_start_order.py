@@ -12,11 +12,8 @@ from collections.abc import Collection, Mapping
 
 import structlog
 
-from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.replicated.records import VmRecord
-from blixard.model.requests import PowerProgress
 from blixard.model.start_order import has_turn, lowest_orders
-from blixard.model.tenant import DEFAULT
 from blixard.reconcile.host.autostart import earlier_remote_vms
 from blixard.reconcile.host.power_progress import POLL_SECONDS, ProgressExchange
 from blixard.reconcile.ports import ReconcilePorts
@@ -63,7 +60,7 @@ class ClusterStartOrder:
         """
         state, clock = self._ports.state(), asyncio.get_running_loop().time
         turns = {tenant: order for tenant, order in turns.items() if order}
-        if not turns or state.level < POWER_CYCLE_LEVEL:
+        if not turns:
             return set()
         if clock() < self._ask_again_at:
             return set(turns)
@@ -79,7 +76,7 @@ class ClusterStartOrder:
             if (progress := answers.get(node)) is None or not progress.knows_starts:
                 orders = lowest_orders(places if clock() < self._give_up_at else ())
             else:
-                orders = _unfinished_orders(progress)
+                orders = progress.lowest_starting_orders
             if late := {name for name, order in turns.items() if not has_turn(name, order, orders)}:
                 waiting |= late
                 awaited.append(node)
@@ -96,10 +93,3 @@ class ClusterStartOrder:
                 self._first_nodes.setdefault(vm.uuid, vm.node)
         self._ask_again_at = clock() + POLL_SECONDS if awaited else -math.inf
         return waiting
-
-
-def _unfinished_orders(progress: PowerProgress) -> dict[str, int]:
-    """Return each tenant's lowest order. Version 0.17.0 names no tenants, so all tenants wait."""
-    return progress.lowest_starting_orders or lowest_orders(
-        (DEFAULT, order) for order in progress.starting_orders
-    )

@@ -7,12 +7,9 @@ import time
 from collections.abc import Callable
 
 import structlog
-from msgspec import UNSET
-from msgspec.structs import replace
 
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_all
-from blixard.model.device import DEVICES_LEVEL, GRAPHICS_CARDS_LEVEL
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.devices import ReportDevices
 from blixard.reconcile.ports import ReconcilePorts
@@ -25,12 +22,10 @@ INTERVAL_SECONDS = 10.0
 async def report_devices(ports: ReconcilePorts) -> bool:
     """Report the host's devices if they have changed. Log a failure, and return False for it."""
     state = ports.state()
-    if state.level < DEVICES_LEVEL or ports.node not in state.nodes:
+    if ports.node not in state.nodes:
         return True
     try:
         devices = await ports.backend.host_devices()
-        if state.level < GRAPHICS_CARDS_LEVEL:
-            devices = tuple(replace(device, gpu=UNSET) for device in devices)
         if devices != ports.state().devices.get(ports.node, ()):
             await ports.propose(ReportDevices(devices=devices))
     except BlixardError as error:

@@ -25,7 +25,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 from blixard.model.placement import RoomRecord
-from blixard.model.replicated.commands import INTEGRITY_LEVEL, PLACEMENT_LEVEL, Body, ReportRoom
+from blixard.model.replicated.commands import Body, ReportRoom
 from blixard.model.replicated.records import Outcome
 from blixard.model.volume import MIB
 from blixard.reconcile.images.eviction import evictable_bytes
@@ -57,10 +57,6 @@ class DiskSpacePorts:
 def pending_space_report(state: ClusterState, current: RoomRecord) -> ReportRoom | None:
     """Return the report to propose, or None if the recorded values are close enough."""
     recorded = state.rooms.get(current.node)
-    if state.level < PLACEMENT_LEVEL:
-        return None
-    if state.level < INTEGRITY_LEVEL:
-        current = replace(current, replica_disk=UNSET)
     if (
         recorded is not None
         and is_close((recorded.disk_mib, recorded.free_mib), (current.disk_mib, current.free_mib))
@@ -129,7 +125,7 @@ class DiskSpaceLoop:
     async def _run(self) -> None:
         is_running = True
         while is_running:
-            local_vms, level = self._local_vms(), self._ports.state().level
+            local_vms = self._local_vms()
             try:
                 await self._measure_and_report()
             except (BlixardError, OSError) as error:
@@ -137,7 +133,7 @@ class DiskSpaceLoop:
             await asyncio.sleep(MIN_INTERVAL_SECONDS)
             with suppress(TimeoutError):
                 async with asyncio.timeout(MAX_INTERVAL_SECONDS - MIN_INTERVAL_SECONDS):
-                    is_running = await self._wait_for_change(local_vms, level)
+                    is_running = await self._wait_for_change(local_vms)
 
     def _local_vms(self) -> frozenset[str]:
         """Return the VMs whose files are all on this node.
@@ -149,19 +145,16 @@ class DiskSpaceLoop:
         vms, load = state.vms_by_node.get(node), state.loads.get(node, ZERO_LOAD)
         return frozenset(vms or ()) - set(load.incoming)
 
-    async def _wait_for_change(self, before: frozenset[str], level: int) -> bool:
-        """Wait until VM files have arrived or left, or an upgrade has enabled the reports.
-
-        Return False if the node is stopping.
-        """
+    async def _wait_for_change(self, before: frozenset[str]) -> bool:
+        """Wait until VM files have arrived or left. Return False if the node is stopping."""
         async for _ in self._ports.watch(self._watched):
-            if level < PLACEMENT_LEVEL <= self._ports.state().level or self._local_vms() != before:
+            if self._local_vms() != before:
                 return True
         return False
 
     def _watched(self) -> tuple[object, ...]:
         state, node = self._ports.state(), self._ports.node
-        return state.level, state.vms_by_node.get(node), state.loads.get(node, ZERO_LOAD).incoming
+        return state.vms_by_node.get(node), state.loads.get(node, ZERO_LOAD).incoming
 
     async def _measure_and_report(self) -> None:
         ports = self._ports

@@ -25,11 +25,8 @@ from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.networks.events import watch_links
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, Body
+from blixard.model.replicated.commands import Body
 from blixard.model.replicated.health import (
-    LINKS_LEVEL,
-    OUTDATED_QEMU_LEVEL,
-    RESET_FACTS_LEVEL,
     BridgeLink,
     LinkFault,
     NodeHealth,
@@ -200,21 +197,18 @@ class HealthLoop:
         is_down = self._failed_probes >= (1 if recorded.hypervisor else FAILED_PROBES_MAX)
         check_disk = partial(data_disk_problem, ports.data_dir, was_full=bool(recorded.data_disk))
         self._has_foreign_guests = await self._find_foreign_guests()
-        reports_guests = self._has_foreign_guests and ports.state().level >= RESET_FACTS_LEVEL
         health = NodeHealth(
             hypervisor=HYPERVISOR_DOWN if is_down else "",
             data_disk=await in_thread(check_disk),
             disk_errors=self._disk_errors(),
             networks=recorded.networks if self._networks is None else self._offered(self._networks),
-            has_foreign_guests=True if reports_guests else UNSET,
+            has_foreign_guests=True if self._has_foreign_guests else UNSET,
             outdated_qemu=self._own_outdated_guests(recorded) or UNSET,
             bridge_links=await self._bridge_links(recorded) or UNSET,
         )
         return self._with_links(await self._with_uplinks(health), recorded)
 
     def _with_links(self, health: NodeHealth, recorded: NodeHealth) -> NodeHealth:
-        if self._ports.state().level < LINKS_LEVEL:
-            return health
         faults, cut_peers = self._links or (recorded.link_faults, recorded.cut_peers)
         return replace(
             health,
@@ -228,19 +222,17 @@ class HealthLoop:
         lost = self._offered(await self._backend.lost_uplinks()) if self._backend else {}
         self._uplinks.record(lost, asyncio.get_running_loop().time())
         health = replace(health, networks=dict(sorted((lost | health.networks).items())))
-        if self._ports.state().level < LINKS_LEVEL:
-            return health
         losses = self._uplinks.losses
         return replace(health, lost_uplinks=tuple(lost) or UNSET, uplink_losses=losses or UNSET)
 
     async def _bridge_links(self, recorded: NodeHealth) -> dict[str, BridgeLink]:
-        if self._backend is None or self._ports.state().level < LINKS_LEVEL:
+        if self._backend is None:
             return recorded.bridge_links or {}
         return await self._backend.bridge_links()
 
     def _own_outdated_guests(self, recorded: NodeHealth) -> dict[str, int]:
         state = self._ports.state()
-        if self._outdated_qemu is None or state.level < OUTDATED_QEMU_LEVEL:
+        if self._outdated_qemu is None:
             return recorded.outdated_qemu or {}
         own = state.vms_by_node.get(self._ports.node, ())
         return {uuid: major for uuid, major in sorted(self._outdated_qemu.items()) if uuid in own}
@@ -277,8 +269,7 @@ class HealthLoop:
 
     async def _report(self, health: NodeHealth) -> None:
         state, node = self._ports.state(), self._ports.node
-        can_report = state.level >= NODE_HEALTH_LEVEL and node in state.nodes
-        if can_report and health != health_of(state, node):
+        if node in state.nodes and health != health_of(state, node):
             recorded = health_of(state, node)
             only_links = replace(health, bridge_links=recorded.bridge_links) == recorded
             (_log.info if only_links else _log.warning)(

@@ -26,9 +26,7 @@ from blixard.hypervisor.host import pools as pool_files
 from blixard.hypervisor.host.layout import root_of
 from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolReport
-from blixard.model.replicated.commands import POOL_FENCING_LEVEL
-from blixard.model.replicated.health import RESET_FACTS_LEVEL
-from blixard.model.replicated.pools import EMPTY_POOLS_LEVEL, ReportPool
+from blixard.model.replicated.pools import ReportPool
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
@@ -203,17 +201,17 @@ class PoolLoop:
             if node in pool.verified and (tokens := _unverified_tokens(pool)):
                 find = partial(pool_files.find_tokens, root, tokens)
                 seen = await ports.pools.examine(pool, "tokens", find)
-            report = PoolReport(token=token, size_mib=size_mib, free_mib=free_mib)
-            mount = await ports.pools.read_mount(pool, root)
-            if ports.state().level >= POOL_FENCING_LEVEL:
-                report = replace(report, fencing=tester.report(mount))
+            fencing = tester.report(await ports.pools.read_mount(pool, root))
+            report = PoolReport(token=token, size_mib=size_mib, free_mib=free_mib, fencing=fencing)
         except BlixardError as error:
             # If this node is not verified yet, its token file may be on the wrong file system.
             # Report an empty token in that case, so that the next examination writes the token file
             # again.
-            report = PoolReport(token=token if node in pool.verified else "", problem=error.message)
-            if ports.state().level >= RESET_FACTS_LEVEL:
-                report = replace(report, is_hung=isinstance(error, HungPoolError))
+            report = PoolReport(
+                token=token if node in pool.verified else "",
+                problem=error.message,
+                is_hung=isinstance(error, HungPoolError),
+            )
             if report.token and not report.is_hung and await self._is_empty(pool, report.token):
                 advice = f"If the storage was replaced, run {accept_command(pool, node)}"
                 report = replace(report, problem=f"{report.problem}. {advice}", is_empty=True)
@@ -227,10 +225,9 @@ class PoolLoop:
 
     async def _is_empty(self, pool: PoolRecord, token: str) -> bool:
         ports, root = self._ports, root_of(pool, self._ports.node)
-        if ports.state().level >= EMPTY_POOLS_LEVEL:
-            with suppress(BlixardError):
-                check = partial(pool_files.is_empty, pool.spec, root, ports.node, token)
-                return await ports.pools.examine(pool, "empty", check)
+        with suppress(BlixardError):
+            check = partial(pool_files.is_empty, pool.spec, root, ports.node, token)
+            return await ports.pools.examine(pool, "empty", check)
         return False
 
     async def _report(

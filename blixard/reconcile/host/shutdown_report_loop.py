@@ -12,7 +12,7 @@ from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import Body
-from blixard.model.replicated.host_shutdown import HOST_SHUTDOWN_LEVEL, ReportHostShutdown
+from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 
@@ -60,8 +60,7 @@ class ShutdownReportLoop:
 
     async def _correct_state(self) -> None:
         state = self._state()
-        is_recorded = (self._node in state.host_shutdowns) == self._is_shutting_down
-        if state.level < HOST_SHUTDOWN_LEVEL or is_recorded:
+        if (self._node in state.host_shutdowns) == self._is_shutting_down:
             return
         try:
             await self._propose(ReportHostShutdown(is_shutting_down=self._is_shutting_down))

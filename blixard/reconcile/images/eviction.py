@@ -111,7 +111,7 @@ def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: froze
     if node not in replica_nodes or is_used_on(state, node, sha256):
         return False
     if len(replica_nodes) == SHARED_BASE_REPLICAS and sha256 in shared_disk_bases(state):
-        return False  # also in a cluster whose feature level lacks this rule of `drop_blocker`
+        return False
     return not drop_blocker(state, sha256, node, replica_nodes)
 
 

@@ -20,7 +20,6 @@ from blixard.aiokit.wakeup import wait_for_event
 from blixard.aiokit.watermark import Watch
 from blixard.images.blobs.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import PLACING_LEVEL
 from blixard.model.replicated.records import ImageRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.eviction import (
@@ -111,8 +110,6 @@ class ImageLoop:
     async def _reconcile(self) -> None:
         """Report local replicas that the state lacks, and then evict and fetch replicas."""
         state, node = self._ports.state(), self._ports.node
-        if state.level < PLACING_LEVEL:
-            return
         known = records_by_sha256(state)
         self._backoff.update(state, known)
         for sha256 in self._fetching.keys() - known.keys():  # Deleted during the transfer.
@@ -287,7 +284,6 @@ def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
         # The base image of a new VM in a shared pool needs a second replica.
         state.vms_by_node if state.pools else None,
         state.pools,
-        state.level,
         state.restore_pause,
         state.catch_up,
     )

@@ -21,7 +21,7 @@ from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrde
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat
-from blixard.model.replicated.commands import PLACING_LEVEL, Body, ReportImage
+from blixard.model.replicated.commands import Body, ReportImage
 from blixard.model.replicated.records import Outcome
 from blixard.model.transfer import Priority, Transfer
 from blixard.reconcile.deletion import guest_data
@@ -102,10 +102,8 @@ class ImageReplicas:
             `ImageMover.fetch`.
         """
         async with AsyncExitStack() as stack:
-            # While the cluster's feature level (the version that all nodes support) is below
-            # PLACING_LEVEL, there is no command that records a fetched replica. Only an image that
-            # is already on this node can be used. The empty base is never fetched or recorded.
-            if self._ports.state().level < PLACING_LEVEL or sha256 == EMPTY_BASE_SHA256:
+            # The empty base is never fetched or recorded.
+            if sha256 == EMPTY_BASE_SHA256:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
             await self._run_steps(

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import Any, TypeAlias
 
-from blixard.images.formats.manifest import HashKind, digest_at_level
+from blixard.images.formats.manifest import HashKind
 from blixard.images.ports import FetchOrder
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -117,7 +117,6 @@ def _record_held_replica(node: str, sha256: str, manifest: str) -> Steps:
     """Record a held replica in the cluster."""
     state: ClusterState = yield ReadState()
     if node not in source_nodes(records_with_sha256(state, sha256)):
-        manifest = digest_at_level(manifest, state.level)
         _raise_if_refused((yield Propose(c.HoldImage(sha256=sha256, node=node, manifest=manifest))))
 
 

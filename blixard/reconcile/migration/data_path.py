@@ -28,7 +28,6 @@ from blixard.hypervisor.contract.tunnels import Tunnel
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import DataPath, DataPathChoice, OperationRecord
-from blixard.model.replicated.commands import COMPRESSION_LEVEL
 from blixard.reconcile.migration.early_probe import EarlyProbe
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.scheduler.migration.compression import (
@@ -95,7 +94,7 @@ async def probe_native(
         if not (blocker or offer.compression_threads):
             blocker = f'node {target} has migration.compression = "never"'
         inputs = CompressionInputs(
-            setting=ports.compression if ports.vms.state().level >= COMPRESSION_LEVEL else "never",
+            setting=ports.compression,
             blocker=blocker,
             threads=min(native.compression_threads, offer.compression_threads),
             rate_limit=ports.bandwidth_limit(mib_per_second),

@@ -11,7 +11,6 @@ from collections.abc import Collection
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.gate import DeletionRefusedError
@@ -76,10 +75,7 @@ def _cause(*, is_own: bool) -> Cause:
 
 
 async def _owns_paths(ports: ReconcilePorts, operation: OperationRecord) -> bool:
-    state = ports.state()
-    # An earlier version, which writes no note, may have begun the migration.
-    may_lack_note = state.level < DESCRIPTIONS_LEVEL and not state.history_gaps
-    return ports.node == operation.source or may_lack_note or await _has_note(ports, operation)
+    return ports.node == operation.source or await _has_note(ports, operation)
 
 
 async def _has_note(ports: ReconcilePorts, operation: OperationRecord) -> bool:

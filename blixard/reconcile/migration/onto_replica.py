@@ -22,7 +22,6 @@ from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.disks.checkpoint_names import new_checkpoint_name
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, ReplicaPlanRecord, ReplicaUse
-from blixard.model.replicated.commands import ONTO_REPLICA_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.volume import MIB
@@ -43,10 +42,10 @@ async def prepare_target(
 ) -> ReplicaPlanRecord | UnsetType:
     """Replace the empty disks of an incoming domain with this node's replica, if that is possible.
 
-    Returns the plan for this attempt; UNSET if this node has no replica or cannot record a plan.
+    Returns the plan for this attempt; UNSET if this node has no replica.
     """
     state = ports.state()
-    if vm.standby_on(ports.node) is None or state.level < ONTO_REPLICA_LEVEL:
+    if vm.standby_on(ports.node) is None:
         return UNSET
     await take_back_replica(ports, vm.uuid)  # an earlier attempt may have written to the replica
     earlier_reason = "" if operation.replica is UNSET else operation.replica.reason

@@ -28,8 +28,6 @@ from blixard.model.operation import (
     ReplicaPlanRecord,
 )
 from blixard.model.replicated.commands import (
-    DATA_PATH_LEVEL,
-    SNAPSHOT_MIGRATION_LEVEL,
     AdvanceOperation,
 )
 from blixard.model.replicated.descriptions import DataKind, DataRef
@@ -102,8 +100,6 @@ class MigrationTarget:
         domain = replace(domain, name=await available_name(vms.backend, vm))
         sockets, live = socket_paths(domain.name, operation.id), operation.way is MigrationWay.LIVE
         layout = await self._ports.migration_backend.receive(domain, sizes, sockets, live=live)
-        if vms.state().level < SNAPSHOT_MIGRATION_LEVEL:
-            layout = replace(layout, accepts_snapshots=False)
         plan = await onto_replica.prepare_target(vms, operation, vm, domain)
         self._layout = layout if plan is UNSET else replace(layout, since=plan.since)
         await advance_migration(self._ports, operation, OperationState.TRANSFERRING, replica=plan)
@@ -259,7 +255,7 @@ async def advance_migration(
         arrived=arrived,
         turn=operation.turn,
         sends=sending,
-        data_path=data_path if ports.vms.state().level >= DATA_PATH_LEVEL else UNSET,
+        data_path=data_path,
         replica=replica,
     )
     outcome = await ports.vms.propose(body)

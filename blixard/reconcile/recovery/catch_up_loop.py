@@ -16,7 +16,7 @@ from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.host.layout import UUID
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.catch_up import CATCH_UP_LEVEL, CatchUp, FinishScan, UndecidedData
+from blixard.model.replicated.catch_up import CatchUp, FinishScan, UndecidedData
 from blixard.model.replicated.descriptions import DataKind
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
@@ -96,10 +96,6 @@ class CatchUpLoop:
 
     async def _run_round(self) -> None:
         ports = self._ports
-        if ports.state().level < CATCH_UP_LEVEL:
-            if not await ports.descriptions.store.list_described():
-                self._release()
-            await self._wait_until(lambda: ports.state().level >= CATCH_UP_LEVEL)
         await ports.read_index()
         if is_scan_due(ports.state(), ports.node):
             await self._scan_node()
@@ -265,7 +261,7 @@ class CatchUpLoop:
 
     async def _wait_until(self, condition: Callable[[], object]) -> None:
         state = self._ports.state
-        async for _ in self._ports.watch(lambda: (state().pools, state().level)):
+        async for _ in self._ports.watch(lambda: (state().pools,)):
             if condition():
                 return
         raise BlixardError(Code.UNAVAILABLE, "the node is stopping")

@@ -27,7 +27,6 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.deletion import guest_data
@@ -244,7 +243,7 @@ class OldDiskLoop:
         state = self._ports.state()
         old = state.old_disks.get(key)
         unreported = old is not None and old.split_brain_at_ms is UNSET
-        if key in self._found_running and unreported and state.level >= INTEGRITY_LEVEL:
+        if key in self._found_running and unreported:
             await self._ports.propose(ReportSplitBrain(id=key))
 
     async def _remove(self, old_disk: OldDiskRecord) -> None:

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET
 
 from blixard.model.errors import BlixardError, Reason
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import (
     DAMAGED,
     ReplicaAdvance,
     ReplicaFault,
     StandbyRecord,
-    legacy_fault,
 )
 from blixard.model.vm import VmState
 from blixard.state.activities import vm_activities
@@ -84,18 +82,15 @@ def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecor
     return is_current(vm, replica) or bool(has_to_wait) or lacks_image(state, vm, replica.node)
 
 
-def replica_error_after(
-    replica: StandbyRecord, failure: BlixardError, level: int
-) -> tuple[str, ReplicaFault | UnsetType]:
+def replica_error_after(replica: StandbyRecord, failure: BlixardError) -> tuple[str, ReplicaFault]:
     """Return the error and the fault to record for a replica after a failed update.
 
     An error that reports damage stays visible until the replica is rebuilt.
     """
-    has_level, message = level >= REPORT_CAUSES_LEVEL, failure.message
-    fault = _FAULTS.get(failure.reason, ReplicaFault.OTHER) if has_level else legacy_fault(message)
+    message, fault = failure.message, _FAULTS.get(failure.reason, ReplicaFault.OTHER)
     if replica.is_damaged and fault is ReplicaFault.OTHER:
         message, fault = f"{DAMAGED}, and has not been rebuilt yet: {message}", ReplicaFault.DAMAGED
-    return message, fault if has_level else UNSET
+    return message, fault
 
 
 def lacks_image(state: ClusterState, vm: VmRecord, replica_node: str) -> bool:

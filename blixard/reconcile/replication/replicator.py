@@ -23,7 +23,6 @@ from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.reconcile.internal_errors import containing_errors
@@ -255,7 +254,6 @@ class Replicator:
     ) -> None:
         ports, replication_connection = self._ports, None
         replica, progress_at = replace(replica, remaining_bytes=UNSET), math.inf
-        has_level = ports.vms.state().level >= BACKGROUND_VERIFICATION_LEVEL
 
         def on_replica_status(point: ReplicaCheckpoint | None, size_bytes: int) -> None:
             nonlocal replica
@@ -264,7 +262,7 @@ class Replicator:
         def on_progress(remaining_bytes: int) -> None:
             nonlocal progress_at
             progress_at = min(progress_at, self._now() + PROGRESS_SECONDS)
-            if has_level and self._now() >= progress_at:
+            if self._now() >= progress_at:
                 progress_at = math.inf
                 replica_state.latest_record = replace(replica, remaining_bytes=remaining_bytes)
                 self.wake()
@@ -296,7 +294,7 @@ class Replicator:
                 error=sent.freeze_problem,
                 fault=UNSET,
                 at_rest=vm.rest if is_at_rest else "",
-                full_read_reason=(sent.full_read_reason or UNSET) if has_level else UNSET,
+                full_read_reason=sent.full_read_reason or UNSET,
             )
             if not has_all_volumes and replica_state.early_retries < _EARLY_RETRIES_MAX:
                 replica_state.early_retries += 1
@@ -318,7 +316,7 @@ class Replicator:
                 replica_state.failures = 1
             replica_state.retry_at = self._now() + plan.retry_seconds(replica_state.failures)
             if not was_preempted or replica_state.failures >= _REPORT_AFTER_CONFLICTS:
-                why, fault = plan.replica_error_after(replica, error, ports.vms.state().level)
+                why, fault = plan.replica_error_after(replica, error)
                 if (why := why[:_ERROR_LENGTH]) != replica.error:
                     _log.warning(
                         "failed to update replica",

@@ -12,7 +12,7 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.replicated.records import VmRecord
-from blixard.model.standby import REPLICA_BATCH_LEVEL, StandbyRecord
+from blixard.model.standby import StandbyRecord
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.replication.plan import (
     FAILOVER_START_SECONDS,
@@ -97,8 +97,7 @@ class ReplicationSourceLoop:
         await asyncio.gather(*map(self.send_last_changes, list(self._replicators)))
 
     def _defer_report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> bool:
-        has_level = self._ports.vms.state().level >= REPLICA_BATCH_LEVEL
-        if not has_level or len(self._replicators) < BATCH_VMS_MIN:
+        if len(self._replicators) < BATCH_VMS_MIN:
             return False
         if advances := as_advances(vm, replicas):
             self._batch.add(advances, batch_seconds(vm, self._ports.now_ms()))

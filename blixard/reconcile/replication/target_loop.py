@@ -12,13 +12,11 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 import structlog
-from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.descriptions import DataKind, DataRef
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.standby import LoseStandby, ReplicaFault
 from blixard.reconcile.deletion.gate import DeletionRefusedError
 from blixard.reconcile.deletion.rules import Cause
@@ -251,7 +249,7 @@ class ReplicationTargetLoop:
                     why, fault = error.message, ReplicaFault.DAMAGED
             if why:
                 _log.error("replica lost", vm=vm.name, why=why)
-                lost = LoseStandby(uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why)
-                if state.level >= REPORT_CAUSES_LEVEL:
-                    lost = replace(lost, fault=fault)
+                lost = LoseStandby(
+                    uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why, fault=fault
+                )
                 await self._ports.propose(lost)

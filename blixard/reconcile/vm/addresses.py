@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from msgspec import UNSET
 
 from blixard.hypervisor.contract.backend import Observation
-from blixard.model.replicated.commands import ADDRESSES_LEVEL, GiveAddresses
+from blixard.model.replicated.commands import GiveAddresses
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import NAT_NETWORK, NicSpec
@@ -30,7 +30,7 @@ def plan_addresses(
 ) -> GiveAddresses | None:
     """Return the command that assigns a VM's missing addresses, or None if none can be assigned."""
     node = state.nodes.get(record.node)
-    if state.level < ADDRESSES_LEVEL or node is None or not node.nat_subnet or record.deleting:
+    if node is None or not node.nat_subnet or record.deleting:
         return None
     leased = None if observed is None or is_off(observed) else observed.leased
     used = assigned_addresses(record.spec.nics)

@@ -20,9 +20,6 @@ from blixard.hypervisor.host.console_boot import boot_inode, result_path
 from blixard.hypervisor.host.console_log import LogReader
 from blixard.hypervisor.host.files import write_private
 
-RESULTS_LEVEL = 23
-"""Feature level from which results are saved. An older migration target refuses their files."""
-
 _log = structlog.get_logger(__name__)
 
 

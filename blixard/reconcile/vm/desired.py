@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from blixard.cloud_init.other_formats import is_ignition
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
-from blixard.model.replicated.levels import IGNITION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.replicas import TransferCallback
@@ -78,7 +77,7 @@ async def desired_domain(
             domain,
             overlay=replace(domain.overlay, is_streamed=is_streamed),
             links_down=links_down,
-            has_ignition=ports.state().level >= IGNITION_LEVEL and is_ignition(user_data),
+            has_ignition=is_ignition(user_data),
             devices=devices,
             layout=guest_layout(record, ports.state(), ports.node),
         )

@@ -15,7 +15,6 @@ import structlog
 
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
@@ -50,13 +49,12 @@ async def find_damage(
 async def report_damage(
     ports: ReconcilePorts, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]
 ) -> None:
-    """Report the damage, unless it is already recorded or some node's version cannot record it."""
+    """Report the damage, unless it is already recorded."""
     if disks == (vm.disk_damage or ()):
         return
     if disks:
         _log.error("VM disk is damaged", vm=vm.name, damage=describe_damage(disks))
-    if ports.state().level >= INTEGRITY_LEVEL:
-        await ports.propose(ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks))
+    await ports.propose(ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks))
 
 
 async def check_before_start(ports: ReconcilePorts, vm: VmRecord) -> None:

@@ -12,9 +12,7 @@ from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.commands import ReportVolume
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
@@ -37,14 +35,6 @@ class DiskPresence:
         self._ports = ports
         self._checked_revision = 0
         self._recheck_at = 0.0
-        self._is_new = False
-
-    def root_disk_must_exist(self, vm: VmRecord) -> bool:
-        """Return whether the node may not create the VM's root disk."""
-        # Before LOST_DISKS_LEVEL, only this worker knows that a failed VM never got its disk.
-        is_unrecorded = vm.report.state is VmState.FAILED and vm.root_disk_created is UNSET
-        self._is_new = not has_had_root_disk(vm) or (self._is_new and is_unrecorded)
-        return not self._is_new
 
     def expire(self) -> None:
         """Make the next check due."""
@@ -67,8 +57,6 @@ class DiskPresence:
 
         A running guest still has a deleted file open, and a backup can still save its data.
         """
-        if observed is not None:
-            self._is_new = False
         is_on = observed is not None and not is_off(observed)
         if (
             vm_activities.obstacle(self._ports.state(), vm, Action.FIND_LOSSES)
@@ -104,7 +92,7 @@ class DiskPresence:
     async def _find_missing(self, vm: VmRecord) -> list[StoredDisk]:
         ports, state = self._ports, self._ports.state()
         root, *volumes = disks_of(state, vm)
-        disks = [root] if self.root_disk_must_exist(vm) else []
+        disks = [root] if has_had_root_disk(vm) else []
         disks += (volume for volume in volumes if state.volumes[volume.name].made)
         await ports.pools.require(disks)
         missing = [disk for disk in disks if not await disk_exists(ports, disk)]
@@ -120,9 +108,7 @@ class DiskPresence:
         other = (d for d in recorded if d.problem != MISSING and d.volume not in names)
         lost = (DiskDamageRecord(volume=name, problem=MISSING) for name in names)
         # The volume's own report keeps the loss after a detach, and wakes the volume's worker.
-        for disk in (
-            disks_of(ports.state(), vm)[1:] if ports.state().level >= LOST_DISKS_LEVEL else ()
-        ):
+        for disk in disks_of(ports.state(), vm)[1:]:
             volume, is_lost = ports.state().volumes.get(disk.name), disk in missing
             if volume is not None and bool(volume.report.lost) != is_lost:
                 report = replace(volume.report, state=VolumeState.FAILED, lost=is_lost or UNSET)

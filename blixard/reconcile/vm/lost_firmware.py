@@ -8,7 +8,6 @@ from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.replicated.firmware_state import (
-    FIRMWARE_STATE_LEVEL,
     FirmwarePart,
     FirmwareStateRecord,
     ReportFirmwareState,
@@ -39,7 +38,7 @@ async def refresh_firmware_state(
     ports: ReconcilePorts, vm: VmRecord, observed: Observation | None
 ) -> bool:
     """Bring the record up to date with the files. Return whether the record has changed."""
-    if observed is None or not used_parts(vm.spec) or ports.state().level < FIRMWARE_STATE_LEVEL:
+    if observed is None or not used_parts(vm.spec):
         return False
     if vm_activities.obstacle(ports.state(), vm, Action.FIND_LOSSES):
         return False

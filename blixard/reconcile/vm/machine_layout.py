@@ -6,7 +6,6 @@ import structlog
 
 from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import BlixardError
-from blixard.model.machine_layout import LAYOUT_LEVEL
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
@@ -18,7 +17,7 @@ async def report_layout(
     ports: ReconcilePorts, record: VmRecord, observed: Observation | None
 ) -> None:
     """Report the layout if it has changed. Without quorum, a later round tries again."""
-    if observed is None or observed.layout is None or ports.state().level < LAYOUT_LEVEL:
+    if observed is None or observed.layout is None:
         return
     if observed.layout == record.layout or observed.revision != record.config_revision:
         return

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL, ReportVm
+from blixard.model.replicated.commands import ReportVm
 from blixard.model.replicated.deleted_vms import purge_command
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
@@ -105,8 +105,7 @@ async def _promote_with_progress(ports: ReconcilePorts, record: VmRecord) -> int
         record,
         volumes,
         read_only={uuid for uuid, disk in volumes.items() if disk.read_only},
-        may_verify_later=state.level >= BACKGROUND_VERIFICATION_LEVEL
-        and bool(record.spec.protect.copies),
+        may_verify_later=bool(record.spec.protect.copies),
         progress=progress,
         pool=ports.pools.paths.layout(record.location.pool),
     )

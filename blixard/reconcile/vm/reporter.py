@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import structlog
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Observation
 from blixard.model.errors import Reason
 from blixard.model.replicated.commands import (
-    PLATFORM_LEVEL,
-    SAVED_LEVEL,
     ReportVm,
 )
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.ports import ReconcilePorts
@@ -45,17 +41,11 @@ class VmReporter:
         """
         if self.has_no_domain:
             new_report = without_domain(new_report)
-        if self._ports.state().level < SAVED_LEVEL:
-            # A node with an older version would drop this field, so the replicated state would
-            # differ between nodes.
-            new_report = replace(new_report, saved=UNSET)
-        if self._ports.state().level < PLATFORM_LEVEL:
-            new_report = replace(new_report, machine=UNSET, platform=UNSET)
         if new_report.cpu:
             cpu = reported_cpu(self._ports.state(), self._ports.node, new_report)
             new_report = replace(new_report, cpu=cpu)
         body = ReportVm(uuid=self._uuid, report=new_report)
-        if cause == Reason.POOL_UNAVAILABLE and self._ports.state().level >= REPORT_CAUSES_LEVEL:
+        if cause == Reason.POOL_UNAVAILABLE:
             body = replace(body, unexamined=True)
         elif new_report.message and new_report.message == record.report.message:
             # A report that carries the last message over has nothing new to say about the disks.

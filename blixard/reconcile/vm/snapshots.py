@@ -20,13 +20,13 @@ from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.commands import SNAPSHOT_MIGRATION_LEVEL, ReportVmSnapshot
+from blixard.model.replicated.commands import ReportVmSnapshot
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.vm import Firmware, Power, SnapshotState
+from blixard.model.vm import Power, SnapshotState
 from blixard.reconcile.pools.foreign_snapshots import claim_snapshot_name
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.vm.cloud_init_results import RESULTS_LEVEL, keep_with_snapshot
+from blixard.reconcile.vm.cloud_init_results import keep_with_snapshot
 from blixard.reconcile.vm.firmware_files import FirmwareFiles
 from blixard.reconcile.vm.plan import Step
 from blixard.reconcile.vm.pool_files import admit_overwrite
@@ -180,7 +180,6 @@ class SnapshotReconciler:
             taking = task.action is SnapshotAction.TAKE
             try:
                 if taking:
-                    _check_firmware(record, self._ports.state().level)
                     await FirmwareFiles.of(self._ports, record).require("snapshotted")
                     await self._require_all_volumes(record)
                     await self._ports.descriptions.before_vm_change(record)
@@ -205,9 +204,8 @@ class SnapshotReconciler:
                 await self._report(snapshot, _with_error(snapshot, state, error))
 
     async def _keep_result(self, snapshot: SnapshotRecord, console_offset: int | None) -> None:
-        if self._ports.state().level >= RESULTS_LEVEL:
-            log = self._ports.files(self._uuid).console_log
-            await in_thread(partial(keep_with_snapshot, log, snapshot.name, console_offset))
+        log = self._ports.files(self._uuid).console_log
+        await in_thread(partial(keep_with_snapshot, log, snapshot.name, console_offset))
 
     async def _require_all_volumes(self, record: VmRecord) -> None:
         """Apply earlier disk changes, and refuse a snapshot that would omit a volume.
@@ -254,20 +252,6 @@ class SnapshotReconciler:
         outcome = await self._ports.propose(body)
         if outcome.code is not None:
             _log.info("report superseded", snapshot=old.name, reason=outcome.message)
-
-
-def _check_firmware(record: VmRecord, level: int) -> None:
-    """Refuse a snapshot that a node with an older version could not revert to.
-
-    The VM could migrate to such a node together with its snapshots.
-    """
-    if record.spec.firmware is Firmware.UEFI and level < SNAPSHOT_MIGRATION_LEVEL:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            "a VM with UEFI firmware cannot have snapshots while a node of the cluster runs an "
-            "older version: finish the upgrade",
-            field="firmware",
-        )
 
 
 def _with_error(

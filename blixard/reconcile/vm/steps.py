@@ -52,6 +52,7 @@ from blixard.reconcile.vm.revert import (
 )
 from blixard.reconcile.vm.takeover import restore_host_files
 from blixard.state.devices import requirements as devices
+from blixard.state.vm.lost_disks import has_had_root_disk
 
 _log = structlog.get_logger(__name__)
 
@@ -160,7 +161,7 @@ class StepExecutor:
         return tuple(disks)
 
     async def _define(self, record: VmRecord, observed: Observation | None) -> None:
-        must_exist = self._admission.disks.root_disk_must_exist(record)
+        must_exist = has_had_root_disk(record)
         if record.root_disk_created is False:
             await forget_lost_root_disk(self._ports, record, observed)
         elif observed is None and must_exist and record.location.pool:
@@ -247,10 +248,9 @@ class StepExecutor:
         :param earlier_result: returns cloud-init's result for a guest that continues a boot.
         """
         log = self._files.console_log
-        keeps_results = self._ports.state().level >= cloud_init_results.RESULTS_LEVEL
 
         def mark() -> int:
-            result = earlier_result() if earlier_result and keeps_results else None
+            result = earlier_result() if earlier_result else None
             offset = mark_boot(log)
             cloud_init_results.remember(log, offset, result)
             return offset

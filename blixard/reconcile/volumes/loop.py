@@ -17,7 +17,6 @@ from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.commands import Body, EndVolumeMove, RemoveVolume, ReportVolume
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_moves import RETRY_SECONDS as MOVE_RETRY_SECONDS
@@ -233,7 +232,7 @@ class _VolumeWorker:
         transient = error.code in {Code.UNAVAILABLE, Code.CONFLICT}
         state = volume.report.state if transient else VolumeState.FAILED
         report = replace(volume.report, state=state, message=error.message)
-        if not transient and self._ports.state().level >= LOST_DISKS_LEVEL:
+        if not transient:
             report = replace(report, lost=error.reason == Reason.DISK_LOST or UNSET)
         if report == volume.report or volume.deleting:
             return

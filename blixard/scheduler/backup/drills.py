@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.cloud_init.network import generate_config
-from blixard.model.drill import DRILL_CHECKS_LEVEL, PASSED_CHECKS_MAX, DrillResult, DrillSchedule
+from blixard.model.drill import PASSED_CHECKS_MAX, DrillResult, DrillSchedule
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.operation import OperationKind
 from blixard.model.placement import PlacementSpec
@@ -123,8 +123,6 @@ def passed_result(
     state: ClusterState, vm: str, result: DrillResult, checks: list[str]
 ) -> DrillResult:
     """Return `result` as passed, with `checks` and the checks that its backup has passed before."""
-    if state.level < DRILL_CHECKS_LEVEL:
-        return replace(result, passed=True)
     earlier = [
         check
         for old in results_of(state, vm)

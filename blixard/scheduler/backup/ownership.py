@@ -1,7 +1,7 @@
 """Computes the IDs of scheduled backups, and decides which backups a schedule owns. Pure.
 
 A backup's manifest records only the schedule's name, and a name can be reused. The schedule's UUID
-cannot be added to the manifest, because Blixard 0.10.0 may read the same backup store, and rejects
+cannot be added to the manifest, because another version that shares the backup store rejects
 unknown fields. The UUID therefore goes into the backup's ID: the last six hex digits are a hash of
 the schedule's UUID, the VM's UUID and the rest of the ID.
 """

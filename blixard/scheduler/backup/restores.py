@@ -69,7 +69,7 @@ def adapt_spec(
     )
     replaced_spec = None if replaced_vm is None else replaced_vm.spec
     spec = replace(
-        identity.for_restore(backup_spec, replaced_spec, state.level, keep_identity=keep_identity),
+        identity.for_restore(backup_spec, replaced_spec, keep_identity=keep_identity),
         name=name,
         hostname=hostname,
         nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),

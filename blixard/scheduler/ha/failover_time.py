@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from blixard.model.ha import LeaseState
-from blixard.model.replicated.commands import BACKGROUND_VERIFICATION_LEVEL
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes
@@ -71,8 +70,6 @@ def _time_with_fast_log(
         return FailoverTime(seconds)
     seconds += replica.size_bytes // CHECKED_BYTES_PER_SECOND
     reason = replica.full_read_reason or ""
-    if state.level < BACKGROUND_VERIFICATION_LEVEL:
-        reason = "a node of the cluster runs an older version"
     read_seconds = replica.size_bytes // READ_BYTES_PER_SECOND
     if not reason or not read_seconds:
         return FailoverTime(seconds)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec import UNSET
 
-from blixard.model.ha import POWER_CYCLE_LEVEL, SHUTDOWN_LEASES, LeaseState
+from blixard.model.ha import SHUTDOWN_LEASES, LeaseState
 from blixard.model.replicated.ha import LeaseRecord, NoteOutageWait
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.ha.timings import HaTimings
@@ -59,7 +59,7 @@ def plan_outage_notes(
     state: ClusterState, watch: LeaseWatch, timings: HaTimings
 ) -> list[NoteOutageWait]:
     """Return the commands that publish the leader's waits after an outage."""
-    if state.level < POWER_CYCLE_LEVEL or watch.leader_since_ms is None:
+    if watch.leader_since_ms is None:
         return []
     notes = []
     for node in sorted(state.armed_by_node):

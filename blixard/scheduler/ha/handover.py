@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from blixard.model.ha import HaMode, LeaseState
-from blixard.model.replicated.commands import NODE_HEALTH_LEVEL, BeginMigration, CancelOperation
+from blixard.model.replicated.commands import BeginMigration, CancelOperation
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, HandoverRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import RecoverVm
@@ -24,7 +24,6 @@ from blixard.scheduler.ha.failover import Assignment, after_failover, choose_tar
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.handover import busy_reason
 
@@ -44,11 +43,7 @@ class HandoverPlan(NamedTuple):
 
 def handover_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM's node cannot be asked to end the guest now, or ''."""
-    return (
-        level_blocker(state, NODE_HEALTH_LEVEL)
-        or _guard_blocker(state, vm.node)
-        or busy_reason(state, vm)
-    )
+    return _guard_blocker(state, vm.node) or busy_reason(state, vm)
 
 
 def begin_command(state: ClusterState, vm: VmRecord, *, is_automatic: bool) -> BeginHandover:

@@ -17,7 +17,6 @@ from blixard.model.ha import HaMode
 from blixard.model.operation import MigrationWay
 from blixard.model.placement import NodeVerdict, PlacementSpec
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.clones import CLONE_PLACEMENT_LEVEL
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.tenant import stored
 from blixard.model.vm import Power, VmState
@@ -48,19 +47,18 @@ def place_clone(state: ClusterState, desired: DesiredVm, creation: VmPlan) -> Vm
         without_rules, spec=replace(without_rules.spec, devices=()), power=Power.STOPPED
     )
     filters.check_new_vm(state, only_disks, clone.node)
-    if state.level >= CLONE_PLACEMENT_LEVEL:
-        try:
-            node, verdicts = _choose_target(state, desired, clone)
-        except BlixardError:
-            # Inherited rules must not prevent a copy of a VM whose group occupies all nodes.
-            if "placement" in desired.given or not filters.placement_violation(state, clone):
-                raise
-        else:
-            actions = list(creation.actions)
-            if node != clone.node:
-                actions.insert(len(actions) - actions.count("start"), f"migrate to {node}")
-            body = replace(body, vm=replace(body.vm, clone_target=node))
-            return replace(creation, body=body, actions=tuple(actions), nodes=verdicts)
+    try:
+        node, verdicts = _choose_target(state, desired, clone)
+    except BlixardError:
+        # Inherited rules must not prevent a copy of a VM whose group occupies all nodes.
+        if "placement" in desired.given or not filters.placement_violation(state, clone):
+            raise
+    else:
+        actions = list(creation.actions)
+        if node != clone.node:
+            actions.insert(len(actions) - actions.count("start"), f"migrate to {node}")
+        body = replace(body, vm=replace(body.vm, clone_target=node))
+        return replace(creation, body=body, actions=tuple(actions), nodes=verdicts)
     filters.check_new_vm(state, without_rules, clone.node)
     if violation := filters.placement_violation(state, clone):
         warning = f"{violation}: {filters.NOT_MIGRATED_NOTE}"

@@ -10,7 +10,6 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from blixard.model.operation import DataPath, MigrationWay, OperationRecord
-from blixard.model.replicated.commands import DATA_PATH_LEVEL
 from blixard.scheduler.migration.emulated import qemu_major_version
 from blixard.state.cluster import ClusterState
 
@@ -32,8 +31,6 @@ def tunnel_reason(state: ClusterState, migration: OperationRecord) -> str:
     """Return why the migration's next attempt must use the tunnel; '' if it may use native TLS."""
     if migration.way is not MigrationWay.LIVE:
         return "native TLS is only for live migrations"
-    if state.level < DATA_PATH_LEVEL:
-        return "not all nodes of the cluster run a version that supports native TLS"
     previous = migration.data_path
     if previous is UNSET or (migration.attempts or 0) < NATIVE_ATTEMPTS_MAX:
         return ""

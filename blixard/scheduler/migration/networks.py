@@ -135,7 +135,7 @@ def _network_refusal(
     if name in BUILT_IN_NETWORKS or name in state.networks:
         return None
     if source.mtus is UNSET or target.mtus is UNSET or name not in source.mtus:
-        return None  # nodes of older versions do not report MTUs
+        return None  # an old node record has no MTUs
     source_mtu, target_mtu = source.mtus[name], target.mtus.get(name)
     if target_mtu is None:
         message = (

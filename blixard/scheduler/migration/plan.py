@@ -36,7 +36,6 @@ from blixard.scheduler.vm.update import effective_power
 from blixard.state.activities import vm_activities
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
-from blixard.state.feature_levels import level_blocker
 from blixard.state.migration.operations import migration_blocker
 from blixard.state.nodes.clock_skew import clock_skew_error
 from blixard.state.nodes.health import outdated_qemu_version
@@ -75,10 +74,6 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     vm = state.vm(request.vm)
     if vm is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {request.vm}", field="vm_name")
-    # Check first that all nodes support migration, because older versions do not report the facts
-    # that the later checks need.
-    if reason := level_blocker(state, c.MOVING_LEVEL):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason)
     way = _migration_mode(vm, request)
     migrating_vms = pending_batch_vms(state, request.parent_operation)
     target, overridden = _resolve_target(state, vm, request, way, migrating_vms)
@@ -97,7 +92,7 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     return c.BeginMigration(
         operation=operation,
         expect_revision=vm.revision,
-        forced=True if overridden and state.level >= c.PLACEMENT_LEVEL else UNSET,
+        forced=True if overridden else UNSET,
     )
 
 

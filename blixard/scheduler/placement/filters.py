@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeVerdict, PlacementSpec, Verdict
-from blixard.model.replicated.commands import PLACEMENT_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.platform import check_nic_model
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
@@ -146,8 +145,7 @@ def placement_objections(
     if why := devices.node_blocker(state, vm, node):
         yield Objection(why, devices.FIELD)
     if why := capacity.capacity_blocker(state, node, vm):
-        enforced = state.level >= PLACEMENT_LEVEL and state.placement_rules.enforced
-        yield Objection(why, CAPACITY_FIELD, is_hard=enforced)
+        yield Objection(why, CAPACITY_FIELD, is_hard=state.placement_rules.enforced)
 
 
 def constraint_objections(

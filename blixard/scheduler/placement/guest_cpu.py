@@ -9,7 +9,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.hardware import HOST_CPU_MODEL
-from blixard.model.host_cpu import RUNNING_HARDWARE_LEVEL, HostCpu, RunningCpu
+from blixard.model.host_cpu import HostCpu, RunningCpu
 from blixard.model.platform import GuestCpu, Platform
 from blixard.model.replicated.records import NodeRecord, VmReport
 from blixard.model.vm import VmSpec
@@ -51,7 +51,7 @@ def reported_cpu(state: ClusterState, node: str, report: VmReport) -> RunningCpu
     """Reduce the observed CPU in a report to the differences from the guest's baseline."""
     host, observed = state.nodes.get(node), report.cpu
     baseline = guest_cpu_on(state.platforms.get(report.platform or 0), host)
-    if state.level < RUNNING_HARDWARE_LEVEL or not (observed and baseline and host and host.cpu):
+    if not (observed and baseline and host and host.cpu):
         return UNSET
     has_other_width = observed.address_bits != baseline.address_bits
     difference = RunningCpu(address_bits=observed.address_bits if has_other_width else 0)
@@ -67,7 +67,7 @@ def running_cpu(configured: GuestCpu, report: VmReport, host: HostCpu) -> GuestC
     """Return the CPU that a guest on `host` needs on the target of a live migration."""
     difference = report.cpu or RunningCpu()
     features = {*configured.features, *difference.added}.difference(difference.missing)
-    # An older node reports no difference, but a guest never has more than its host.
+    # An old report has no difference, but a guest never has more than its host.
     return replace(
         configured,
         features=tuple(sorted(features.intersection(host.features))),

@@ -7,7 +7,6 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from blixard.model.placement import PlacementRules
-from blixard.model.replicated.commands import PLACEMENT_LEVEL
 from blixard.model.replicated.records import NodeRecord
 from blixard.state.cluster import ClusterState
 
@@ -33,7 +32,7 @@ def rules_for_new_node(state: ClusterState, name: str) -> PlacementRules | None:
     others = [node for node in state.nodes.values() if node.name != name]
     is_default = rules.host_memory_mib == default_reserve_mib(others)
     reserve_mib = default_reserve_mib(state.nodes.values())
-    if state.level < PLACEMENT_LEVEL or state.vms or not is_default:
+    if state.vms or not is_default:
         return None
     if reserve_mib == rules.host_memory_mib:
         return None

@@ -5,7 +5,6 @@ The two nodes check the rest when the migration runs: the replica's files and th
 
 from __future__ import annotations
 
-from blixard.model.replicated.commands import ONTO_REPLICA_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
@@ -18,8 +17,6 @@ def replica_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     replica = vm.standby_on(target)
     if replica is None:
         return f"node {target} has no replica"
-    if state.level < ONTO_REPLICA_LEVEL:
-        return "a node of the cluster runs an older version"
     if not replica.is_whole:
         return "the replica is damaged" if replica.is_damaged else "the replica is not complete"
     # Across pools, both nodes would copy the complete files instead of linking them.

@@ -14,7 +14,6 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import HOST_CPU_MODEL, NicModel
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform, PlatformWish
-from blixard.model.replicated.commands import INTEGRITY_LEVEL, PLATFORM_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.vm import VmSpec
 from blixard.scheduler.placement import cpu_baseline
@@ -26,7 +25,6 @@ from blixard.scheduler.placement.guest_cpu import (
     running_cpu,
 )
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.machine_layout import has_own_machine_type
 
@@ -40,7 +38,7 @@ def newest_common_platform(state: ClusterState) -> Platform | None:
     nodes have not reported their hardware yet (see `unreported_nodes`).
     """
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
-    if state.level < PLATFORM_LEVEL or not nodes or unreported_nodes(nodes):
+    if not nodes or unreported_nodes(nodes):
         return None
     machine = cpu_baseline.common_machine(node.machines for node in nodes)
     kinds: dict[tuple[str, str], list[HostCpu]] = {}
@@ -57,14 +55,12 @@ def newest_common_platform(state: ClusterState) -> Platform | None:
         cpus=tuple(cpu for cpu in cpus if cpu is not None),
         # New platforms have no network boot ROM, because the ROM's size differs between
         # distributions and live migration needs the same size on both hosts.
-        nic_boot_rom=NO_BOOT_ROM if state.level >= INTEGRITY_LEVEL else UNSET,
+        nic_boot_rom=NO_BOOT_ROM,
     )
 
 
 def no_platform_reason(state: ClusterState) -> str:
     """Return the reason why `newest_common_platform` finds no platform."""
-    if reason := level_blocker(state, PLATFORM_LEVEL):
-        return reason
     if unreported := unreported_nodes(state.nodes.values()):
         return (
             "machine types and CPU features have not been reported yet by "
@@ -74,11 +70,7 @@ def no_platform_reason(state: ClusterState) -> str:
 
 
 def unreported_nodes(nodes: Iterable[NodeRecord]) -> list[str]:
-    """Return the nodes that have not reported their machine types and CPU yet.
-
-    In an upgrade from a version without platforms, the nodes report shortly after the last daemon
-    has been upgraded.
-    """
+    """Return the nodes that have not reported their machine types and CPU yet."""
     return [node.name for node in nodes if not node.offer]
 
 
@@ -139,8 +131,6 @@ def requested_platform(
     """
     if requested is None:
         return UNSET
-    if reason := level_blocker(state, PLATFORM_LEVEL):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="platform")
     if requested is PlatformWish.HOST:
         return 0 if record.platform else UNSET
     current = state.platform

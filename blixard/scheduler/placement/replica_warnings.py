@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from blixard.model.operation import StepRecord
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.state.cluster import ClusterState
@@ -28,7 +27,7 @@ def kept_replica_notes(state: ClusterState, node: str) -> Iterator[str]:
     if vms := vms_replicated_on(state, node):
         yield (
             f"node {node} keeps its replicas of {format_vm_names(vm.name for vm in vms)}. A "
-            f"failover to this node {_failover_requirement(state)} while the node is cordoned, "
+            "failover to this node requires force while the node is cordoned, "
             "and is impossible while its host is down"
         )
 
@@ -84,10 +83,7 @@ def cordoned_replica_notes(state: ClusterState, vm: VmRecord) -> Iterator[str]:
     """Yield a status note for each complete replica that is on a cordoned node."""
     for replica in vm.kept_standbys:
         if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
-            yield (
-                f"node {replica.node} is cordoned: a failover to this node "
-                f"{_failover_requirement(state)}"
-            )
+            yield f"node {replica.node} is cordoned: a failover to this node requires force"
 
 
 def has_replica_on(vm: VmRecord, node: str) -> bool:
@@ -103,9 +99,3 @@ def drops_replica(state: ClusterState, vm: VmRecord, target: str) -> bool:
 
 def _is_only_replica(vm: VmRecord, node: str) -> bool:
     return not any(other.is_whole and other.node != node for other in vm.kept_standbys)
-
-
-def _failover_requirement(state: ClusterState) -> str:
-    return (
-        "requires force" if state.level >= INTEGRITY_LEVEL else "requires 'blixard node uncordon'"
-    )

@@ -13,8 +13,8 @@ from rpds import HashTrieMap, HashTrieSet
 
 from blixard.model.base import Value
 from blixard.model.data_version import UNVERSIONED, DataVersion
+from blixard.model.replicated.commands import OLDEST_SERVED_LEVEL
 from blixard.model.replicated.descriptions import (
-    DESCRIPTIONS_LEVEL,
     NODE_DATA,
     DataKind,
     Description,
@@ -99,7 +99,8 @@ def first_state(host: HostData, *, result_window_ms: int, now_ms: int) -> Cluste
     shared, versions = host.own.shared, (d.description.version for d in host.found if d.description)
     state = ClusterState(
         cluster_id=host.cluster_id,
-        level=DESCRIPTIONS_LEVEL,
+        # The former nodes have reported no level, so none could be activated until they all return.
+        level=OLDEST_SERVED_LEVEL,
         result_window_ms=result_window_ms,
         clock_ms=now_ms,
         incarnation=max(versions).incarnation,
@@ -123,8 +124,8 @@ def _obstacle(host: HostData) -> str:
         return "this host lacks the cluster's keys: use a former voter that was not a witness"
     if host.own is None:
         return (
-            "this host has no description of the cluster, which needs feature level "
-            f"{DESCRIPTIONS_LEVEL}: use another former voter, or restore a state backup"
+            "this host has no description of the cluster: use another former voter, or restore a "
+            "state backup"
         )
     if host.own.node != host.node:
         return f'this host was the node {host.own.node}: set node.name = "{host.own.node}"'

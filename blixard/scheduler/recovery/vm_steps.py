@@ -13,9 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
 from blixard.model.pool import Pool
 from blixard.model.recovery_point import PointKind, RecoveryPoint
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.requests import ListRecoveryPointsReply
-from blixard.model.restore_pause import is_legacy_unexamined
 from blixard.model.vm import Vm, VmSpec, VmState
 from blixard.model.volume import Volume
 
@@ -26,7 +24,6 @@ class Site(NamedTuple):
     `is_limited` is true for a run that covers only some nodes, and so cannot give up a pool.
     """
 
-    level: int = 0
     members: Collection[str] = ()
     awaited_nodes: Collection[str] = ()
     recorded: Collection[str] = ()
@@ -96,10 +93,7 @@ def obstacle(site: Site, vm: Vm, volumes: Iterable[Volume], pools: Iterable[Pool
         if name in used and problem:
             remedy = "" if site.is_limited else f". If the pool is lost, use --lost-pool {name}"
             return f"pool {name} is not available on node {vm.node}: {problem}{remedy}"
-    is_stale = vm.status.unexamined or (
-        site.level < REPORT_CAUSES_LEVEL and is_legacy_unexamined(vm.status.message, vm.node)
-    )
-    return vm.status.message if is_stale else ""
+    return vm.status.message if vm.status.unexamined else ""
 
 
 def check_points(site: Site, name: str, found: ListRecoveryPointsReply, *, needs_all: bool) -> None:

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pool import describe_pool
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
@@ -76,7 +75,6 @@ def plan_failover(
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
     if stays_off is None:
         stays_off = has_shut_itself_down(state, vm)
-    stays_off = stays_off and state.level >= INTEGRITY_LEVEL
     replicas = _candidate_replicas(state, vm, node, host_is_off=host_is_off)
     candidates = []
     for candidate_replica in (
@@ -193,7 +191,7 @@ def failover_objections(
     general = placement.constraint_objections(state, new_vm, new_vm.node, following)
     cordoned = cordon_message(state, new_vm.node)
     for objection in general:
-        if objection.reason == cordoned and state.level >= INTEGRITY_LEVEL:
+        if objection.reason == cordoned:
             # Let force override the cordon, because the replica's node may be the only node where
             # the VM can still run.
             yield Objection(f"node {new_vm.node} is cordoned", "node", is_hard=False)

@@ -13,7 +13,6 @@ from blixard.model.recovery_point import PointKind, best_point, describe_point
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.vm_recovery import (
-    OLD_DISK_RETURN_LEVEL,
     OldDiskRecord,
     ReturnToOldDisk,
     VmRecovery,
@@ -213,7 +212,7 @@ def return_advice(
     host_is_off = bool(unreachable_reason(state, vm.node))
     has_failed_promotion = vm.recovering and vm.report.state is VmState.FAILED
     needs_copy = disk_loss or host_is_off or known_damage(vm) or has_failed_promotion
-    if not needs_copy or state.level < OLD_DISK_RETURN_LEVEL:
+    if not needs_copy:
         return ""
     points = recorded_points(state, vm, state.clock_ms)
     best = best_point(point for point in points if point.kind is not PointKind.DISKS)

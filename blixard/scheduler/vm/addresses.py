@@ -12,13 +12,11 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import ADDRESSES_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.syntax.subnet import guests, in_turn, is_guests
 from blixard.model.syntax.validate import no_addresses_error
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.vm.addresses import is_free_on, other_vms_with_address, overlay_subnet
 
 
@@ -76,7 +74,7 @@ def pick_free_address(
     :param allow_used_elsewhere: take the first address that is free on the node, even if a VM on
         another node uses it. By default, such an address is only a last resort.
     """
-    if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
+    if not node.nat_subnet:
         return UNSET
     used_addresses = used_addresses | _leased_addresses(state, node.name, uuid)
     fallback: str | UnsetType = UNSET
@@ -146,8 +144,6 @@ def _check_address(
     subnet = node.nat_subnet if is_nat else overlay_subnet(state, network)
     if not (is_nat or subnet):
         raise no_addresses_error(network, field)
-    if reason := level_blocker(state, ADDRESSES_LEVEL):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
     if not subnet:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -11,7 +11,6 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.firmware_state import FirmwarePart
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.syntax import validate
-from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
@@ -20,7 +19,6 @@ from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.activities import vm_activities
 from blixard.state.activities.messages import describe_migration
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.capabilities import snapshot_clone_blocker
 from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
@@ -59,7 +57,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     inherits = "user_data" not in desired.given
     complete_request = replace(
         desired,
-        spec=replace(_inherit_spec(source, desired, state.level), disks=disks),
+        spec=replace(_inherit_spec(source, desired), disks=disks),
         given=frozenset(field.name for field in FIELDS),
         user_data=source.user_data_fingerprint if inherits else desired.user_data,
         tenant=desired.tenant or source.owner,
@@ -91,9 +89,8 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         # command encrypts it again for the clone.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
     )
-    source_tenant = source.owner if state.level >= OWNERSHIP_LEVEL else UNSET
     return VmPlan(
-        body=replace(creation.body, vm=vm, source_tenant=source_tenant),
+        body=replace(creation.body, vm=vm, source_tenant=source.owner),
         after=DeclaredVm(vm.spec, vm.power, complete_request.user_data),
         actions=(
             "clone",
@@ -119,8 +116,7 @@ def _plan_disk_copy(
 ) -> Cloning | UnsetType:
     """Return the instructions for copying the source's disks.
 
-    Returns UNSET if a plain copy of one disk file is enough. Older Blixard versions support only
-    that kind of copy.
+    Returns UNSET if a plain copy of one disk file is enough.
     """
     if source.moving is not UNSET:
         raise BlixardError(
@@ -129,16 +125,8 @@ def _plan_disk_copy(
             field="clone_of",
             reason=vm_activities.error_reason(source),
         )
-    plain_blocker = plain_copy_blocker(state, source)
-    if not plain_blocker and not desired.from_snapshot:
+    if not plain_copy_blocker(state, source) and not desired.from_snapshot:
         return UNSET
-    if level_reason := level_blocker(state, c.CLONING_LEVEL):
-        reason = (
-            f"{plain_blocker}; this limit applies because {level_reason}"
-            if not desired.from_snapshot
-            else level_reason
-        )
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     if desired.from_snapshot and find_snapshot(source, desired.from_snapshot) is None:
         names = ", ".join(snapshot.name for snapshot in source.kept_snapshots) or "none"
         message = f"VM {source.name} has no snapshot {desired.from_snapshot} (snapshots: {names})"
@@ -236,10 +224,10 @@ def _crash_consistency_warnings(source: VmRecord, desired: DesiredVm) -> tuple[s
     return (f"{why}: the clone's disks are only crash-consistent",) if why else ()
 
 
-def _inherit_spec(source: VmRecord, desired: DesiredVm, level: int) -> VmSpec:
+def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, desired)
-    spec = identity.for_copy(source.spec, level)
+    spec = identity.for_copy(source.spec)
     spec = replace(spec, deletion_protection=False)
     for name in desired.given:
         value = getattr(desired.spec, name)

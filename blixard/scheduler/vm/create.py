@@ -28,7 +28,6 @@ from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
-from blixard.state.feature_levels import level_blocker
 from blixard.state.pools import disks as pools
 from blixard.state.pools.failover import ha_warnings
 
@@ -48,7 +47,6 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
         )
     image = _root_image(state, desired)
     spec = _with_defaults(state, desired, image)
-    spec_checks.check_feature_level(state, spec)
     spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)
     spec_checks.check_network_limit(spec)
@@ -106,8 +104,6 @@ def _root_image(state: ClusterState, desired: DesiredVm) -> ImageRecord:
     if not desired.clone_of and not desired.has_saved_spec:
         given = {name: getattr(desired.spec, name) for name in desired.given}
         check_boot_source(replace(VmSpec(name=desired.spec.name), **given))
-    if reason := level_blocker(state, c.INSTALLATION_LEVEL):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.image")
     return EMPTY_BASE
 
 
@@ -123,11 +119,6 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     warnings = check_replication(state, node_name, draft.spec.protect.copies)
     warnings += ha_warnings(state, draft.spec, node_name)
     warnings += slow_exit_warnings(state, draft.spec, node_name)
-    if _lacks_preset_generation_id(state, desired):
-        warnings += (
-            "the VM gets no generation ID, because not all nodes support it: turn generation_id on "
-            "after the upgrade",
-        )
     if draft.image:
         image = state.images[draft.image]
         check_image_available(state, image, node_name, "spec.image")
@@ -174,7 +165,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         drivers_sha256=media.drivers_sha256,
         platform=platform_number,
         layout=layout,
-        home=_home_node(state, desired),
+        home=_home_node(desired),
         tenant=UNSET,  # The node that proposes the command sets the tenant.
     )
     body = c.CreateVm(
@@ -190,15 +181,8 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     )
 
 
-def _lacks_preset_generation_id(state: ClusterState, desired: DesiredVm) -> bool:
-    """Return whether the guest OS preset has a generation ID that older nodes could not read."""
-    preset_fields = hardware.PRESETS.get(desired.spec.os, {}).keys() - desired.given
-    return state.level < c.GUEST_IDENTITY_LEVEL and "generation_id" in preset_fields
-
-
-def _home_node(state: ClusterState, desired: DesiredVm) -> str | UnsetType:
-    known = state.level >= c.PLACEMENT_LEVEL and desired.home != ANY_NODE
-    return desired.home or UNSET if known else UNSET
+def _home_node(desired: DesiredVm) -> str | UnsetType:
+    return UNSET if desired.home in {"", ANY_NODE} else desired.home
 
 
 def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) -> VmSpec:
@@ -211,8 +195,6 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
     if image is EMPTY_BASE and "graphics" not in desired.given:
         filled["graphics"] = Graphics.VNC  # Few installers use the serial console.
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
-    if _lacks_preset_generation_id(state, desired):
-        spec = replace(spec, generation_id=False)
     disks = spec.disks if "disks" in desired.given else ()
     wanted = spec.nics or (() if "nics" in desired.given else (NicSpec(),))
     return replace(
@@ -223,18 +205,18 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         nics=nics.assign_macs(state, spec.name, wanted, ()),
         disks=disks,
         boot_order=spec.boot_order if "boot_order" in desired.given else (),
-        hardware_revision=_hardware_revision(state, desired),
+        hardware_revision=_hardware_revision(desired),
         pool=stored_pool_name(spec.pool),
         placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
         protect=spec.protect.complete() if "protect" in desired.given else Protect(),
     )
 
 
-def _hardware_revision(state: ClusterState, desired: DesiredVm) -> int:
+def _hardware_revision(desired: DesiredVm) -> int:
     """Return a new VM's hardware revision. A guest that has run before keeps its hardware."""
     if "hardware_revision" in desired.given or desired.has_saved_spec:
         return desired.spec.hardware_revision
-    return NEWEST_REVISION if state.level >= c.HARDWARE_REVISION_LEVEL else 0
+    return NEWEST_REVISION
 
 
 def _disk_bytes(spec: VmSpec, image: ImageRecord) -> int:

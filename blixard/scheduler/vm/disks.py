@@ -15,7 +15,7 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
-from blixard.model.volume import VOLUME_MOVES_LEVEL, DeletionProtection, VolumeRecord
+from blixard.model.volume import DeletionProtection, VolumeRecord
 from blixard.scheduler.vm.ha_checks import check_volume_move
 from blixard.scheduler.vm.volume_moves import move_blocker, node_for_new_volume
 from blixard.state.cluster import ClusterState
@@ -132,14 +132,12 @@ def plan_volume(
     *,
     size_mib: int = 0,
     absent: bool = False,
-    node: str,
     pool: str = "",
     protection: DeletionProtection | None = None,
     on_node: str = "",
 ) -> VolumePlan:
     """Plan the change that brings a volume to its desired state.
 
-    :param node: the node that the client called.
     :param on_node: the requested node; '' for no change, or for a new volume that follows its VM.
     :param pool: the requested storage pool; '' for no change.
     :raises BlixardError: if that is impossible; the error names the field.
@@ -158,13 +156,10 @@ def plan_volume(
         pool = stored_pool_name(pool)
         if on_node and (reason := access_blocker(state, [pool], on_node)):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
-        follows_vm = state.level >= VOLUME_MOVES_LEVEL and not on_node
         created = replace(
-            _new_volume(
-                state, name, size_mib, on_node or node_for_new_volume(state, pool, node), pool
-            ),
+            _new_volume(state, name, size_mib, on_node or node_for_new_volume(state, pool), pool),
             deletion_protection=protects or UNSET,
-            blank_in=state.incarnation if follows_vm else UNSET,
+            blank_in=UNSET if on_node else state.incarnation,
         )
         return VolumePlan(c.CreateVolume(volume=created), None, created, ("create",))
     _check_not_deleting(volume, "name")
@@ -333,7 +328,7 @@ def fetch_blocker(state: ClusterState, image: ImageRecord, node: str) -> str:
         for source in source_nodes_of_record(state, image)
         if source != node and source in state.nodes
     }
-    if state.level < c.PLACING_LEVEL or not sources:
+    if not sources:
         return "no other node can provide the image"
     if node in state.nodes and not state.nodes[node].shares_images:
         return "p2p.enable_image_sharing is false on that node"
@@ -370,8 +365,8 @@ def check_image_available(state: ClusterState, image: ImageRecord, node: str, fi
 def check_image_unchanged(state: ClusterState, record: VmRecord, reference: str) -> None:
     """Check that the VM's image name still refers to the content that the VM was created from.
 
-    In older Blixard versions (before feature level 8), an image name could be reassigned to other
-    content while VMs still used the name.
+    In an old state, an image name may have been reassigned to other content while VMs still used
+    the name.
 
     :raises BlixardError: FAILED_PRECONDITION if `reference` names the VM's image, and that name now
         refers to other content.

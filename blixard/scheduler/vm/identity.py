@@ -12,7 +12,6 @@ from blixard.model.hardware import GuestOs
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import (
     BUILT_IN_NETWORKS,
-    GUEST_NETWORK_LEVEL,
     CloudInitSeed,
     DhcpIdentifier,
     NicSpec,
@@ -32,17 +31,17 @@ def without_used_smbios(state: ClusterState, spec: VmSpec) -> VmSpec:
     return with_smbios_of(spec, VmSpec()) if spec.smbios_uuid and spec.smbios_uuid in used else spec
 
 
-def for_copy(spec: VmSpec, level: int) -> VmSpec:
+def for_copy(spec: VmSpec) -> VmSpec:
     """Return the spec of a second machine, whose seed makes cloud-init give it a new identity."""
-    return _with_own_lease(with_smbios_of(spec, VmSpec()), level)
+    return _with_own_lease(with_smbios_of(spec, VmSpec()))
 
 
-def _with_own_lease(spec: VmSpec, level: int) -> VmSpec:
+def _with_own_lease(spec: VmSpec) -> VmSpec:
     """Return a spec whose seed keeps the guest from using its source's DHCP client identifier.
 
     Windows always sends its MAC address, and needs no network-config for that.
     """
-    if level >= GUEST_NETWORK_LEVEL and spec.os in {GuestOs.OTHER, GuestOs.LINUX}:
+    if spec.os in {GuestOs.OTHER, GuestOs.LINUX}:
         spec = replace(spec, dhcp_identifier=DhcpIdentifier.MAC)
     return replace(spec, cloud_init_seed=CloudInitSeed.ALWAYS)
 
@@ -56,13 +55,11 @@ def for_archive(state: ClusterState, archived: VmSpec) -> VmSpec:
     spec = without_used_smbios(state, archived)
     is_copy = spec != archived or any(nic.mac.lower() in state.macs for nic in spec.nics)
     if is_copy or spec.has_seed(has_user_data=False):
-        return _with_own_lease(replace(spec, nics=fresh_nics(spec.nics)), state.level)
+        return _with_own_lease(replace(spec, nics=fresh_nics(spec.nics)))
     return replace(spec, nics=tuple(NicSpec(nic.network, nic.mac.lower()) for nic in spec.nics))
 
 
-def for_restore(
-    spec: VmSpec, replaced: VmSpec | None, level: int, *, keep_identity: bool
-) -> VmSpec:
+def for_restore(spec: VmSpec, replaced: VmSpec | None, *, keep_identity: bool) -> VmSpec:
     """Return a backup's spec with the identifiers of the restored VM.
 
     :param replaced: the spec of the VM that the restore replaces. That VM keeps its generation ID
@@ -73,10 +70,10 @@ def for_restore(
     if keep_identity:
         return spec
     if replaced is None:
-        return for_copy(spec, level)
+        return for_copy(spec)
     # The VM keeps its own MACs, which the backup's guest can learn only from a seed.
     if [nic.mac for nic in replaced.nics] != [nic.mac for nic in spec.nics]:
-        spec = for_copy(spec, level)
+        spec = for_copy(spec)
     elif replaced.dhcp_identifier is DhcpIdentifier.MAC:
         spec = replace(spec, dhcp_identifier=DhcpIdentifier.MAC)
     return with_smbios_of(spec, replaced)

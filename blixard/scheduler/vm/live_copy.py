@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
-from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.live_copy import CancelLiveCopy, LiveCopy, ReturningSettings
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.undelete import missing_networks, plan_undelete
 from blixard.state.backup.live_copies import without_copy
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.indexes import macs
 from blixard.state.network import security_groups
 from blixard.state.network import usage as networks
@@ -27,21 +25,13 @@ from blixard.state.vm import addresses, forwards
 def plan_cancellation(
     state: ClusterState, vm: VmRecord, copy: LiveCopy
 ) -> tuple[CancelLiveCopy, tuple[str, ...]]:
-    """Return the command, and a warning for everything that a replaced VM does not get back.
-
-    :raises BlixardError: if the VM needs other interfaces, which older nodes cannot apply.
-    """
+    """Return the command, and a warning for everything that a replaced VM does not get back."""
     body = CancelLiveCopy(vm.uuid, copy.id)
     if copy.replaced is None:
         return body, ()
     state, earlier = without_copy(state, vm, copy.replaced)
     settings, warnings = _plan_settings(state, replace(earlier, name=vm.name))
-    if not (outdated := level_blocker(state, ACTIVITIES_LEVEL)):
-        return replace(body, settings=settings), warnings
-    if not _can_keep_interfaces(state, earlier):
-        message = f"{'; '.join(warnings)}. That change is not possible yet, because {outdated}"
-        raise BlixardError(Code.FAILED_PRECONDITION, message, field="name")
-    return body, warnings
+    return replace(body, settings=settings), warnings
 
 
 def _plan_settings(state: ClusterState, vm: VmRecord) -> tuple[ReturningSettings, tuple[str, ...]]:

@@ -6,7 +6,6 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.machine_layout import (
-    LAYOUT_LEVEL,
     MachineLayout,
     merged,
     with_new_macs,
@@ -28,8 +27,6 @@ def usable_layout(
     if saved is None:
         return UNSET, ()
     consequence = "so the guest's interfaces and disks may get other names"
-    if state.level < LAYOUT_LEVEL:
-        return UNSET, (f"device addresses are kept only if all nodes are upgraded, {consequence}",)
     layout = merged(saved)
     warnings = [] if layout == saved else [f"some device addresses are invalid, {consequence}"]
     # The VM must be able to migrate to every node to which a new VM could.

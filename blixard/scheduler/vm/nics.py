@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from blixard.cloud_init.network import with_macs
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import completed
-from blixard.model.replicated.commands import FORWARDS_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.syntax import validate
 from blixard.model.syntax.static_addresses import canonical
@@ -21,7 +20,6 @@ from blixard.model.vm import NicSpec
 from blixard.scheduler.vm import static_addresses
 from blixard.state.catch_up_status import awaited_nodes
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.network.usage import (
     networks_on,
     path_blocker,
@@ -154,8 +152,6 @@ def check_nics(
 def _check_forwards(
     state: ClusterState, current: Sequence[NicSpec], nics: Sequence[NicSpec]
 ) -> None:
-    if forwards.forwarded_ports(nics) and (reason := level_blocker(state, FORWARDS_LEVEL)):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.nics")
     if (conflict := forwards.find_port_conflict(state, current, nics)) is None:
         return
     port, other = conflict

@@ -5,9 +5,7 @@ from __future__ import annotations
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.records import NodeRecord
 from blixard.model.vm import USER_NETWORK, VmSpec
-from blixard.model.vm_fields import required_levels
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 
 
 def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:
@@ -19,13 +17,6 @@ def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:
             f"{node.memory_mib} MiB",
             field="spec.max_memory_mib" if spec.max_memory_mib else "spec.memory_mib",
         )
-
-
-def check_feature_level(state: ClusterState, spec: VmSpec) -> None:
-    """Check that the cluster's feature level supports every field that the spec sets."""
-    for field, level in required_levels(spec):
-        if reason := level_blocker(state, level):
-            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
 
 
 def check_pool(state: ClusterState, spec: VmSpec, tenant: str) -> None:

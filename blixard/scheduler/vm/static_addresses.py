@@ -7,9 +7,8 @@ from ipaddress import ip_interface
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import BUILT_IN_NETWORKS, GUEST_NETWORK_LEVEL, NicSpec, VmSpec
+from blixard.model.vm import BUILT_IN_NETWORKS, NicSpec, VmSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.vm.addresses import overlay_subnet
 from blixard.state.vm.static_addresses import find_duplicate, is_same_segment
 
@@ -55,15 +54,13 @@ def check_no_network_config(spec: VmSpec) -> None:
         )
 
 
-def check_network_config_change(state: ClusterState, spec: VmSpec) -> None:
+def check_network_config_change(spec: VmSpec) -> None:
     """Refuse any change of a VM's network-config, except its replacement with static addresses."""
-    reason = level_blocker(state, GUEST_NETWORK_LEVEL)
     if spec.network_config or not spec.static_ips:
         reason = (
             "cannot be changed on an existing VM: replace it with static addresses, or delete "
             f"{spec.name} and create it again"
         )
-    if reason:
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.network_config")
 
 

@@ -10,13 +10,11 @@ from msgspec.structs import replace
 
 from blixard.model.data_version import DataVersion
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.disks import ResolvedMedia
 from blixard.state.backup.coverage import recent_backups
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.indexes.volumes import held_volumes
 from blixard.state.vm import backup_transfers, tenant_transfer
 
@@ -36,8 +34,6 @@ def describe_transfer(
     :param new_media: the VM's spec after the transfer.
     :raises BlixardError: if the VM cannot be transferred to that tenant now.
     """
-    if reason := level_blocker(state, c.TEAMS_LEVEL):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
     held = held_volumes(record)
     detaching = tuple(sorted(held - {disk.volume for disk in new_media.spec.disks}))
     disc = new_media.cdrom_sha256 or UNSET

@@ -50,7 +50,6 @@ from blixard.scheduler.vm.tenant_transfer import (
     plan_backup_transfer,
 )
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.pools.failover import ha_warnings
 from blixard.state.vm import retention
 from blixard.state.vm.snapshots import volume_change_blocker
@@ -261,8 +260,6 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         "user_data" in desired.given and desired.user_data != record.user_data_fingerprint
     )
     if user_data_changed:
-        if reason := level_blocker(state, c.USER_DATA_LEVEL):
-            raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.user_data")
         changed.append(BY_NAME["user_data"])
         # The user-data is plain text here. It is encrypted when the command is proposed.
         spec = replace(spec, user_data=desired.spec.user_data)
@@ -276,7 +273,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         )
     for field in changed:
         if field.name == "network_config":
-            static_addresses.check_network_config_change(state, spec)
+            static_addresses.check_network_config_change(spec)
         if change_of(field, record.spec, spec) is Change.NEVER:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -293,7 +290,6 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if reason := volume_change_blocker(state, record, spec, state.level):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.disks")
     if changed:
-        spec_checks.check_feature_level(state, spec)
         if spec.pool != record.spec.pool:
             spec_checks.check_pool(state, spec, new_owner or owner)
         spec_checks.check_limits(spec, desired.given)
@@ -335,7 +331,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         number = record.platform if new_platform is msgspec.UNSET else new_platform
         baseline = state.platforms.get(number or 0)
         platform.check_address_bits(state, spec, baseline, state.nodes[record.node])
-    home = _new_home_node(state, record, desired)
+    home = _new_home_node(record, desired)
     same_platform_and_home = new_platform is home is msgspec.UNSET
     retried = [] if changed else _failed_fields(record, desired)
     backups = plan_backup_transfer(
@@ -416,11 +412,9 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     )
 
 
-def _new_home_node(
-    state: ClusterState, record: VmRecord, desired: DesiredVm
-) -> str | msgspec.UnsetType:
+def _new_home_node(record: VmRecord, desired: DesiredVm) -> str | msgspec.UnsetType:
     """Return the VM's new home node: '' for none, UNSET for no change."""
-    if not desired.home or state.level < c.PLACEMENT_LEVEL:
+    if not desired.home:
         return msgspec.UNSET
     home = "" if desired.home == ANY_NODE else desired.home
     return msgspec.UNSET if home == (record.home or "") else home

@@ -9,36 +9,29 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.replicated import commands as c
-from blixard.model.volume import VOLUME_MOVES_LEVEL, VolumeRecord
+from blixard.model.volume import VolumeRecord
 from blixard.scheduler.placement.tcp_paths import path_blocker
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import access_blocker
 from blixard.state.vm import volume_moves
 from blixard.state.vm.volumes import is_attachable_at_once
 
 
-def node_for_new_volume(state: ClusterState, pool: str, called_node: str) -> str:
-    """Return the node that has a new volume until a VM attaches it.
+def node_for_new_volume(state: ClusterState, pool: str) -> str:
+    """Return the node that has a new volume until a VM attaches it."""
 
-    Below VOLUME_MOVES_LEVEL, a volume cannot follow its VM. Calling a node is then the only way to
-    choose the volume's node.
-    """
-    chosen = called_node if state.level < VOLUME_MOVES_LEVEL else ""
-
-    def rank(node: str) -> tuple[bool, bool, bool, bool, str]:
+    def rank(node: str) -> tuple[bool, bool, bool, str]:
         is_unusable = bool(access_blocker(state, [pool], node))
         is_down = bool(unreachable_reason(state, node))
-        return is_unusable, node != chosen, is_down, node in state.cordons, node
+        return is_unusable, is_down, node in state.cordons, node
 
-    return min(state.nodes, key=rank, default=called_node)
+    return min(state.nodes, key=rank, default="")
 
 
 def move_blocker(state: ClusterState, volume: VolumeRecord, node: str) -> str:
     """Return why a volume cannot move to another node now, or ''."""
-    reason = level_blocker(state, VOLUME_MOVES_LEVEL)
-    reason = reason or volume_moves.move_blocker(state, volume, node)
+    reason = volume_moves.move_blocker(state, volume, node)
     if reason or not volume_moves.needs_copy(state, volume):
         return reason
     if down := [name for name in (volume.node, node) if unreachable_reason(state, name)]:

@@ -232,7 +232,7 @@ class SignIn:
     async def _commit(self, body: c.Body, principal: Principal, address: str) -> None:
         node_ctx = self._node_ctx
         state = node_ctx.state
-        age_ms, seen_age_ms = node_ctx.clocks.command_ages(state, state.level)
+        age_ms, seen_age_ms = node_ctx.clocks.command_ages(state)
         command = c.Command(
             level=state.level,
             at_ms=node_ctx.now_ms(),

@@ -268,7 +268,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
 
     def _build_command(self, decision: Decision, body: c.Body) -> c.Command:
         state = self.node_ctx.state_machine.state
-        age_ms, seen_age_ms = self.node_ctx.clocks.command_ages(state, state.level)
+        age_ms, seen_age_ms = self.node_ctx.clocks.command_ages(state)
         body = self._assign_tenants(
             with_generated_values(body, self.node_ctx.secrets, self.node_ctx.random)
         )

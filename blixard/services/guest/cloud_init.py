@@ -48,8 +48,7 @@ class CloudInitWatch:
         :raises BlixardError: FAILED_PRECONDITION if it has finished with errors.
         """
         earlier = self._console.result if self._console else None
-        keeps_result = self._node_ctx.state.level >= cloud_init_results.RESULTS_LEVEL
-        console = await asyncio.to_thread(self._scan_console, keeps_result)
+        console = await asyncio.to_thread(self._scan_console)
         now = asyncio.get_running_loop().time
         if console.result != earlier or now() >= self._next_poll:
             self._file_result = await self._read_result_file(record)
@@ -66,12 +65,12 @@ class CloudInitWatch:
             )
         return result is not None
 
-    def _scan_console(self, keeps_result: bool) -> ConsoleScanner:
+    def _scan_console(self) -> ConsoleScanner:
         saved = cloud_init_results.recall(self._log, self._offset)
         console = self._console = self._console or ConsoleScanner(saved)
         while output := self._reader.read():
             console.feed(output)
-        if keeps_result and console.result != saved:
+        if console.result != saved:
             cloud_init_results.remember(self._log, self._offset, console.result)
         return console
 

@@ -7,7 +7,6 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.images.blobs.stored import StoredImage
-from blixard.images.formats.manifest import digest_at_level
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -47,19 +46,10 @@ def image_record(
         metadata=request.metadata,
         holders=(ctx.node_ctx.node,),
         tenant=_record_tenant(ctx, request),
-        manifest=recorded_manifest(ctx.node_ctx.state, stored),
+        manifest=stored.manifest_digest or UNSET,
         source=stored.source or UNSET,
         is_iso=(stored.is_iso and ctx.node_ctx.state.level >= c.INSTALLATION_LEVEL) or UNSET,
     )
-
-
-def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
-    """Return the digest of the image's manifest (its list of chunk hashes) for the record.
-
-    Return UNSET unless all nodes support manifests.
-    """
-    digest = digest_at_level(stored.manifest_digest, state.level)
-    return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
 
 def _record_tenant(

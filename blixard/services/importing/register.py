@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.foreign_vms import conversion, interface_names
@@ -27,7 +28,6 @@ from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields
 from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
-from blixard.services.images.records import recorded_manifest
 from blixard.services.importing.extra_disks import ExtraDisks
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -226,7 +226,7 @@ def _image_record(
         size_bytes=stored.size_bytes,
         virtual_size_bytes=stored.virtual_size_bytes,
         holders=(node_ctx.node,),
-        manifest=recorded_manifest(state, stored),
+        manifest=stored.manifest_digest or UNSET,
     )
     if old is not None:
         return replace(image, name=old.name, version=old.version, metadata=old.metadata)

@@ -47,7 +47,6 @@ class VolumeService:
                     reason=Reason.NAME_IN_USE,
                 )
             return _plan(
-                ctx,
                 state,
                 request.name,
                 size_mib=request.size_mib,
@@ -66,7 +65,7 @@ class VolumeService:
 
         def make_plan(state: ClusterState) -> VolumePlan:
             _require_volume(state, request.name)
-            return _plan(ctx, state, request.name, size_mib=request.size_mib)
+            return _plan(state, request.name, size_mib=request.size_mib)
 
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
@@ -78,7 +77,7 @@ class VolumeService:
 
         def make_plan(state: ClusterState) -> VolumePlan:
             _require_volume(state, request.name)
-            return _plan(ctx, state, request.name, absent=True)
+            return _plan(state, request.name, absent=True)
 
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
@@ -91,7 +90,6 @@ class VolumeService:
 
         def make_plan(state: ClusterState) -> VolumePlan:
             return _plan(
-                ctx,
                 state,
                 request.name,
                 size_mib=request.size_mib,
@@ -184,7 +182,6 @@ def _require_volume(state: ClusterState, name: str) -> None:
 
 
 def _plan(
-    ctx: CallContext,
     state: ClusterState,
     name: str,
     *,
@@ -194,13 +191,11 @@ def _plan(
     protection: DeletionProtection | None = None,
     on_node: str = "",
 ) -> VolumePlan:
-    node = ctx.call.entry_node or ctx.node_ctx.node
     return plan_volume(
         state,
         name,
         size_mib=size_mib,
         absent=absent,
-        node=node,
         pool=pool,
         protection=protection,
         on_node=on_node,

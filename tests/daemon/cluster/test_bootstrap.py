@@ -1,62 +1,54 @@
-"""Creating the Raft log of a new node, and converting a log written by version 0.2.0."""
+"""Creating the Raft log of a new node, and refusing a log written by version 0.2.0."""
 
 from __future__ import annotations
 
-import base64
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from blixard.config import settings as s
 from blixard.consensus.raft.no_network import NoNetwork
-from blixard.consensus.storage.snapshot import Snapshot
-from blixard.daemon.cluster.bootstrap import MEMBER_ID_MAX
+from blixard.consensus.storage.log import Log
+from blixard.consensus.storage.raft.bootstrap import create_for_join
+from blixard.consensus.storage.raft.layout import IDENTITY
+from blixard.consensus.storage.raft.store import RaftStore
+from blixard.daemon.cluster.bootstrap import MEMBER_ID_MAX, new_identity, open_log
 from blixard.daemon.node import Node
 from blixard.model.errors import BlixardError, Code
-from blixard.state import codec
-from blixard.state.machine import StateMachine
-from tests.support.raft.legacy_log import write_log, write_snapshot
-
-HISTORY = Path(__file__).parents[2] / "state" / "recorded-history-2.txt"
-COMMANDS = [base64.b64decode(line.split()[1]) for line in HISTORY.read_text().splitlines()[:-1]]
 
 
 def new_node(root: Path) -> Node:
     return Node(s.Settings(node=s.Node(name="n1", data_dir=str(root))), NoNetwork())
 
 
-@pytest.fixture
-def legacy_state(tmp_path: Path) -> StateMachine:
-    """Write a log in the 0.2.0 format, and return the state that the log produces."""
-    machine = StateMachine()
-    write_log(tmp_path / "raft", COMMANDS)
-    for index, command in enumerate(COMMANDS, 1):
-        machine.apply(index, command)
-    return machine
+def write_pre_raft_log(root: Path) -> Path:
+    with closing(Log.open(root / "raft" / "log")) as log:
+        log.append([b"a command"])
+    (segment,) = (root / "raft" / "log").iterdir()
+    return segment
 
 
-@pytest.mark.parametrize("with_snapshot", [False, True])
-async def test_log_of_0_2_becomes_the_log_of_a_single_node_cluster(
-    tmp_path: Path, legacy_state: StateMachine, with_snapshot: bool
-) -> None:
-    if with_snapshot:
-        half = StateMachine()
-        for index, command in enumerate(COMMANDS[:100], 1):
-            half.apply(index, command)
-        snapshot = Snapshot(100, codec.encode(half.state))
-        write_snapshot(tmp_path / "raft", snapshot)
-    identities = set()
-    for _ in range(2):
-        current = new_node(tmp_path)
-        await current.open()
-        await current.wait_for_state()
-        assert codec.digest(current.state) == codec.digest(legacy_state.state)
-        identity = current.engine.identity
-        identities.add(identity.node_id)
-        assert identity.cluster_id == legacy_state.state.cluster_id
-        assert current.consensus.members() == ("n1",)
-        await current.close()
-    assert len(identities) == 1
+async def test_log_of_0_2_is_refused_and_left_unchanged(tmp_path: Path) -> None:
+    segment = write_pre_raft_log(tmp_path)
+    content, directory = segment.read_bytes(), tmp_path / "raft"
+    remedy = r"install Blixard 0\.19\.0, start blixardd once"
+    with pytest.raises(BlixardError, match=remedy):
+        await new_node(tmp_path).open()
+    with pytest.raises(BlixardError, match=remedy):
+        RaftStore.open(directory)
+    with pytest.raises(BlixardError, match=remedy):
+        create_for_join(directory, new_identity())
+    assert segment.read_bytes() == content
+    assert not (directory / IDENTITY).exists()
+
+
+def test_leftovers_of_a_converted_log_are_ignored(tmp_path: Path) -> None:
+    with closing(open_log(tmp_path)) as store:
+        identity = store.identity
+    write_pre_raft_log(tmp_path)
+    with closing(open_log(tmp_path)) as store:
+        assert store.identity == identity
 
 
 async def test_new_node_bootstraps_a_cluster_and_gets_a_member_id(tmp_path: Path) -> None:

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -21,7 +20,7 @@ from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.model.errors import BlixardError
 from blixard.model.requests import JoinClusterReply, MemberAddress
 from blixard.security import pki
-from blixard.security.certificate_request import new_request, read_request
+from blixard.security.certificate_request import read_request
 from blixard.security.certificates import key_pem, new_key
 from blixard.security.issuing import Issuer
 from blixard.security.node_identity import NodeIdentity
@@ -30,7 +29,7 @@ from blixard.security.secretbox import open_box
 
 NOW = datetime.now(UTC)
 IDENTITY = NodeIdentity(cluster_id="theirs", name="n2", number=77)
-OLD_FILES = ("raft/log/1.log", "raft/snapshots/1.snapshot", "audit/changes-1.log")
+OLD_FILES = ("raft/entries/1.log", "raft/states/1.snapshot", "audit/changes-1.log")
 
 
 def create_keys(data: Path, cluster: str) -> str:
@@ -216,37 +215,6 @@ def test_a_host_can_leave_the_same_cluster_again(tmp_path: Path, issuer: Issuer)
         join(data, issuer)
         (data / "audit" / "changes-1.log").touch()
     assert {path.name for path in (data / "left").iterdir()} == {"ours", "ours.2", "ours.3"}
-
-
-def as_version_0_3(join_attempt: JoinAttempt) -> JoinAttempt:
-    """Return the attempt as version 0.3.0 would create it."""
-    sent = new_request(join_attempt.key, name=join_attempt.request.name, names=["h"]).decode()
-    request = replace(join_attempt.request, certificate_request=sent)
-    return replace(join_attempt, request=request, peer_key_pem=b"")
-
-
-def test_host_joins_across_versions_and_gets_its_peer_id_later(
-    tmp_path: Path, issuer: Issuer
-) -> None:
-    for name in ("begun before an upgrade", "by an older voter"):
-        data = tmp_path / name
-        old_node(data)
-        join_attempt = load_attempt(data)
-        older = as_version_0_3(join_attempt)
-        reply = join_reply(issuer, older)
-        if name == "begun before an upgrade":
-            kept = msgspec.to_builtins(older)
-            del kept["peer_key_pem"]
-            (data / "joining" / "attempt").write_bytes(msgspec.json.encode(kept))
-            join_attempt = load_attempt(data)
-            assert join_attempt == older
-        staging.stage(data, join_attempt, reply, old_cluster_id="ours")
-        staging.commit(data)
-        staging.complete(data)
-        credentials = pki.ensure(data / "pki", identity=IDENTITY, names=["h"], now=NOW)
-        assert credentials.issue_reason == "the host names or addresses changed"
-        if join_attempt.peer_key_pem:
-            assert (data / "pki" / "peer.key").read_bytes() == join_attempt.peer_key_pem
 
 
 def test_a_certificate_with_another_peer_id_is_refused(tmp_path: Path, issuer: Issuer) -> None:

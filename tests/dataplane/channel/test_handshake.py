@@ -11,7 +11,7 @@ import pytest
 
 from blixard.dataplane.channel import handshake
 from blixard.dataplane.channel.handshake import PeerUnreachableError, dial
-from blixard.dataplane.channel.identity import IMAGE_ALPN, Credentials, Peer, TlsContexts
+from blixard.dataplane.channel.identity import Credentials, Peer, TlsContexts
 from blixard.dataplane.channel.link import SocketLink
 from blixard.dataplane.channel.listener import REFUSED_UNAUTHENTICATED, Listener
 from blixard.dataplane.channel.ports import LinkBrokenError
@@ -87,19 +87,6 @@ def test_ticket_opens_a_data_channel(n1: EchoNode) -> None:
     assert (frame[0].decode(), bytes(frame[1])) == (f"n2 {IMAGE}", b"bytes" * 100_000)
     assert (link.peer, link.carrier) == ("n1", Carrier.LANE)
     link.close()
-
-
-@pytest.mark.parametrize("older", ["client", "server"])
-def test_legacy_protocol_that_leaves_tls_is_not_negotiated(n1: EchoNode, older: str) -> None:
-    """Version 0.10.0 switches to its own encryption if ALPN chooses its first protocol."""
-    client = contexts(2).client
-    context = client if older == "client" else n1.listener.contexts.server
-    context.set_alpn_protocols(["blixard/image-lane/2", IMAGE_ALPN])
-    with (
-        socket.create_connection(n1.address) as plain,
-        client.wrap_socket(plain, server_hostname=peer(1).host) as connection,
-    ):
-        assert connection.selected_alpn_protocol() == IMAGE_ALPN
 
 
 def test_stolen_replayed_and_expired_tickets_are_refused(n1: EchoNode) -> None:

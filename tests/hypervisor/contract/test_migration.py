@@ -241,19 +241,6 @@ async def test_live_migration_transfers_snapshots(pair: HostPair):
     assert pair.target.read_disk(on_target, 3) == b"new"
 
 
-async def test_snapshots_stay_if_the_target_does_not_accept_them(pair: HostPair):
-    domain, backend = await running(pair.source), pair.source.backend
-    await backend.snapshot_create(domain.uuid, "before", "")
-    layout, sockets = await pair.receive(pair.on_target(domain))
-    layout = replace(layout, accepts_snapshots=False)
-    with pytest.raises(BlixardError, match="snapshots"):
-        await backend.send(
-            domain.uuid, layout, sockets, limits=MigrationLimits(), on_progress=ignore_progress
-        )
-    assert await state(pair.source, domain) is DomainState.RUNNING
-    assert [snapshot.name for snapshot in await backend.snapshots(domain.uuid)] == ["before"]
-
-
 async def test_guest_can_migrate_back(pair: HostPair):
     domain = await running(pair.source)
     assert await pair.send(pair.on_target(domain))

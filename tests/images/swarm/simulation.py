@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.contacts import Contacts
 from blixard.images.swarm.fetching import DISTANT_STALL_SECONDS, STALL_SECONDS
-from blixard.images.swarm.messages import Locality
 from blixard.images.swarm.offers import SuperSeeder
 from blixard.images.swarm.pieces import piece_set
 from blixard.images.swarm.planner import RequestPlanner
@@ -44,7 +43,6 @@ class Traits:
     joins_at: float = 0.0
     dies_at: float = float("inf")
     region: int = 0
-    is_older: bool = False  # runs a version that super-seeds all readers and sends no claims
     lies: bool = False  # announces all pieces, and sends corrupt data
     stalls_at: float = float("inf")  # sends nothing from then on
     freezes_at: float = float("inf")  # does nothing from then on, but keeps its connections
@@ -211,9 +209,7 @@ class World:
         channel = node.sources[server.name] = server.serves[node.name] = Channel(server, node)
         is_distant = not self.is_near(node, server)
         node.planner.join(server.name, self.now, is_distant=is_distant, is_holder=server.is_seed)
-        locality = (
-            Locality.NEARBY if server.traits.is_older else locality_of(server.name, node.order)
-        )
+        locality = locality_of(server.name, node.order)
         if server.is_seed and (offers := server.offers.get(locality)) is not None:
             channel.offers = offers
             node.planner.mark_super_seeding(server.name, self.now)
@@ -245,7 +241,7 @@ class World:
         if requested or received_pieces:
             self.at(self.now + DELAY_SECONDS, self._on_request, channel, requested, received_pieces)
 
-        if requested and not self.is_near(reader, server) and not reader.traits.is_older:
+        if requested and not self.is_near(reader, server):
             for other in reader.serves.values():
                 if self.is_near(reader, other.reader):
                     self.at(self.now + ANNOUNCE_SECONDS, self._on_claims, other.reader, requested)

@@ -71,13 +71,6 @@ def test_a_slow_link_carries_single_pieces(lab: Lab, monkeypatch: pytest.MonkeyP
     assert set(fetch(lab)) == {1}
 
 
-def test_an_older_node_gets_single_pieces(lab: Lab) -> None:
-    def as_older_node(message: m.Message) -> m.Message:
-        return replace(message, accepts_batches=False) if isinstance(message, m.Begin) else message
-
-    assert set(fetch(lab, as_older_node)) == {1}
-
-
 def test_a_batch_beyond_the_end_of_the_image_is_refused(lab: Lab) -> None:
     def beyond_the_end(message: m.Message) -> m.Message:
         return replace(message, piece=440, count=2) if isinstance(message, m.PieceData) else message

@@ -7,12 +7,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
 from blixard.dataplane.channel.ports import Link
-from blixard.images.swarm import messages as m
 from blixard.images.swarm.contacts import OTHER_LINKS_MAX, Contacts
 from blixard.images.swarm.planner import RequestPlanner
 from blixard.images.swarm.regions import CLAIM_SECONDS_MIN, SUPPLIER_SECONDS, RegionPlan
@@ -85,19 +83,6 @@ def test_distant_nodes_never_take_the_link_of_a_nearby_node_that_starts_late() -
     assert contacts.take_due(1.0) == ["near"]
 
 
-def test_older_version_can_read_the_new_fields() -> None:
-    class OlderBegin(m.Message, tag=0, frozen=True):
-        manifest: bool
-
-    class OlderHavePieces(m.Message, tag=5, frozen=True):
-        pieces: tuple[int, ...]
-        partly: bool = False
-
-    decode = msgspec.msgpack.Decoder(OlderBegin | OlderHavePieces).decode
-    assert decode(m.encode(m.Begin(True, locality=m.Locality.DISTANT))) == OlderBegin(True)
-    assert decode(m.encode(m.HavePieces((), claimed=(3,)))) == OlderHavePieces(())
-
-
 def two_regions(*, holders: int = 1, local: int = 3, far: int = 4, pieces: int = PIECES) -> World:
     world = World(pieces)
     world.region_link_rate = LINK_RATE
@@ -134,10 +119,9 @@ def test_each_piece_crosses_about_once_into_a_large_region() -> None:
         ("far3", "dies_at", 40.0),
         ("far1", "freezes_at", 40.0),
         ("far2", "joins_at", 80.0),
-        ("far0", "is_older", True),
     ],
 )
-def test_failed_late_or_older_node_costs_little(node: str, trait: str, value: float) -> None:
+def test_failed_or_late_node_costs_little(node: str, trait: str, value: float) -> None:
     world = two_regions(local=1)
     setattr(world.nodes[node].traits, trait, value)
     assert_crosses_about_once(world)
@@ -150,15 +134,6 @@ def test_very_slow_link_does_not_make_the_sources_look_stalled() -> None:
     world.run()
     assert not any(node.planner.missing for node in world.nodes.values())
     assert world.crossings / world.count < 1.5
-
-
-def test_older_holder_causes_some_pieces_to_cross_back() -> None:
-    """That holder offers some pieces only to the far region, although a local node needs them."""
-    world = two_regions(local=1)
-    world.nodes["holder0"].traits.is_older = True
-    world.run()
-    assert not any(node.planner.missing for node in world.nodes.values())
-    assert world.crossings / PIECES < 1.5
 
 
 @pytest.mark.slow

@@ -28,9 +28,6 @@ def test_a_node_reports_each_change_of_its_clock_once() -> None:
     )
     times.record_readings(clocks, 1, 3)
     assert pending_clock_report(unflagged, "n2", clocks) == c.ReportClock(wrong=True)
-    assert (
-        pending_clock_report(replace(unflagged, level=c.INTEGRITY_LEVEL - 1), "n2", clocks) is None
-    )
     assert pending_clock_report(wrong, "n2", clocks) is None
     times.ahead_ms[2] = 0
     assert pending_clock_report(wrong, "n2", clocks) == c.ReportClock(wrong=False)

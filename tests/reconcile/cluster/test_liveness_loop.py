@@ -13,7 +13,7 @@ WINDOW_MS = 3_600_000
 
 
 def apply_command(state: ClusterState, node: str, body: c.Body, at_ms: int = 1000) -> ClusterState:
-    command = c.Command(level=c.SILENCE_LEVEL, at_ms=at_ms, proposer=node, body=body)
+    command = c.Command(level=c.FEATURE_LEVEL, at_ms=at_ms, proposer=node, body=body)
     state, outcome = apply(state, command)
     assert outcome.code is None, outcome
     return state

@@ -7,16 +7,12 @@ from itertools import product
 import pytest
 from msgspec.structs import replace
 
-from blixard.model.data_version import UNVERSIONED
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL
-from blixard.model.trash import RefusalReason
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.reconcile.deletion.rules import Cause, Evidence, Verdict, decide
 from blixard.state.cluster import ClusterState
-from blixard.state.descriptions.history import with_gap
 from blixard.state.nodes.restore_pause import new_pause
 
-CURRENT = ClusterState(level=DESCRIPTIONS_LEVEL)
-UPGRADING = ClusterState(level=DESCRIPTIONS_LEVEL - 1)
+CURRENT = ClusterState(level=FEATURE_LEVEL)
 PAUSED = replace(CURRENT, restore_pause=new_pause(CURRENT, 1))
 
 
@@ -30,7 +26,6 @@ PAUSED = replace(CURRENT, restore_pause=new_pause(CURRENT, 1))
         (CURRENT, Evidence(False, is_newer=True), "newer newer newer newer delete newer trash"),
         (CURRENT, Evidence(is_unknown=True), "delete delete delete unknown unknown trash delete"),
         (CURRENT, Evidence(is_restored=True), "delete delete keep keep keep keep delete"),
-        (UPGRADING, Evidence(is_unknown=True), "delete delete delete trash trash trash delete"),
         (PAUSED, Evidence(), "delete delete wait wait trash trash delete"),
     ],
 )
@@ -38,14 +33,9 @@ def test_decision(state: ClusterState, evidence: Evidence, results: str) -> None
     assert [decide(state, "n1", cause, evidence).name.lower() for cause in Cause] == results.split()
 
 
-def test_unknown_data_stays_after_the_restore_of_an_earlier_release() -> None:
-    state, evidence = with_gap(UPGRADING, UNVERSIONED, 5), Evidence(is_unknown=True)
-    assert decide(state, "n1", Cause.UNRECORDED, evidence) is RefusalReason.UNKNOWN
-
-
 def test_data_in_use_always_stays_and_newer_disks_are_never_deleted() -> None:
     all_evidence = map(Evidence._make, product((False, True), repeat=len(Evidence._fields)))
-    for evidence, state, cause in product(all_evidence, (CURRENT, UPGRADING, PAUSED), Cause):
+    for evidence, state, cause in product(all_evidence, (CURRENT, PAUSED), Cause):
         result = decide(state, "n1", cause, evidence)
         assert not (evidence.is_in_use and result in {Verdict.DELETE, Verdict.TRASH})
         assert not (evidence.is_newer and evidence.has_disks and result is Verdict.DELETE)

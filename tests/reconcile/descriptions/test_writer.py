@@ -15,7 +15,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.data_version import DataVersion
 from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, DataKind, DataRef
+from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.replicated.pools import PutPool
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
@@ -71,16 +71,6 @@ async def test_a_step_writes_first_and_only_after_a_change(hosts: Hosts) -> None
     assert await descriptions.store.read(ref) == before
     await descriptions.update(ref)
     assert (await descriptions.store.read(ref)).vm.power is Power.RUNNING
-
-
-async def test_data_is_described_once_all_nodes_are_upgraded(hosts: Hosts) -> None:
-    hosts.log.machine.state = replace(hosts.state, level=DESCRIPTIONS_LEVEL - 1)
-    vm, store = await hosts.vm(), hosts["n1"].vm_ports.descriptions.store
-    ref = DataRef(DataKind.VM, vm.uuid)
-    (found,) = (found for found in await store.scan() if found.ref == ref)
-    assert (found.is_disk, found.description) == (True, None)
-    hosts.commit(c.ActivateLevel(level=c.FEATURE_LEVEL))
-    await until(lambda: store.read(ref))
 
 
 @pytest.mark.parametrize("newer", [{"version": DataVersion(2, 1)}, {"cluster_id": "another"}])

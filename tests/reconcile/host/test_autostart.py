@@ -8,7 +8,6 @@ from typing import Any, cast
 import pytest
 from rpds import HashTrieMap
 
-from blixard.model.ha import POWER_CYCLE_LEVEL
 from blixard.model.image import ImageFormat
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.requests import PowerProgress
@@ -175,7 +174,7 @@ def test_which_tenants_wait_for_a_local_vm(tenant: str, waiting: set[str]) -> No
     assert plan_next_starts(boot, (db, *apps), {}, 0.0) == NextStarts(ready, 30)
 
 
-@pytest.mark.parametrize("peer", ["answers", "is booting", "is older"])
+@pytest.mark.parametrize("peer", ["answers", "is booting"])
 @pytest.mark.parametrize(("tenant", "waiting"), WHO_WAITS)
 async def test_which_tenants_wait_for_a_remote_vm(
     tenant: str, waiting: set[str], peer: str
@@ -186,15 +185,11 @@ async def test_which_tenants_wait_for_a_remote_vm(
     exchange = ProgressExchange(call_peer)
     if peer == "answers":
         exchange.set_starting([(tenant, 0), ("blue", 1)])
-    elif peer == "is older":
-        exchange.own = PowerProgress(knows_starts=True, starting_orders=(0,))
-        waiting = {"red", "blue"}
     vms = HashTrieMap({"db": vm("db", tenant=stored_tenant(tenant))})
-    state = ClusterState(level=POWER_CYCLE_LEVEL, vms=vms)
+    state = ClusterState(vms=vms)
     ports = cast("ReconcilePorts", SimpleNamespace(node="n2", state=lambda: state))
     order = ClusterStartOrder(ports, exchange, wait_seconds=3600)
     assert await order.waiting_tenants({"red": 1, "blue": 1}) == waiting
     messages = wait_messages([vm("app", tenant="red", autostart_order=1)], order.awaited_vms)
-    if peer != "is older":
-        cause = "VM db" if tenant == "red" else "a VM of tenant default"
-        assert f"for {cause} on n1" in messages["app"]
+    cause = "VM db" if tenant == "red" else "a VM of tenant default"
+    assert f"for {cause} on n1" in messages["app"]

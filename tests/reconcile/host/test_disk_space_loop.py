@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.aiokit.watermark import WatchedValues, Watermark
 from blixard.model.placement import RoomRecord
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.records import Outcome
 from blixard.model.vm import WaitCondition
 from blixard.reconcile.host import disk_space_loop
 from blixard.reconcile.host.disk_space_loop import (
-    DiskSpaceLoop,
-    DiskSpacePorts,
     measure_disk_space,
     pending_space_report,
 )
@@ -32,8 +26,8 @@ __all__ = ["small_disk"]
 NOW = RoomRecord(node="n1", disk_mib=100_000, free_mib=50_000)
 
 
-def state_with(*rooms: RoomRecord, level: int = c.PLACEMENT_LEVEL) -> ClusterState:
-    state = ClusterState(level=level)
+def state_with(*rooms: RoomRecord) -> ClusterState:
+    state = ClusterState(level=c.FEATURE_LEVEL)
     return replace(state, rooms=state.rooms.update({room.node: room for room in rooms}))
 
 
@@ -54,23 +48,14 @@ def test_significant_change_is_reported(previous: RoomRecord, is_reported: bool)
     )
 
 
-def test_nothing_is_reported_below_the_required_feature_level() -> None:
-    assert pending_space_report(state_with(level=c.PLACEMENT_LEVEL - 1), NOW) is None
-
-
 def test_separate_replica_disk_is_measured_and_reported(small_disk: Path) -> None:
     data = small_disk.parent
     assert disk_space_loop.measure_replica_disk(data) is UNSET
     (data / "standby").symlink_to(small_disk)
     assert disk_space_loop.measure_replica_disk(data) == (4, 4)
     empty, full = (replace(NOW, replica_disk=(4, free)) for free in (4, 0))
-    assert pending_space_report(state_with(empty, level=c.INTEGRITY_LEVEL), empty) is None
-    assert pending_space_report(state_with(empty, level=c.INTEGRITY_LEVEL), full) == c.ReportRoom(
-        room=full
-    )
-    assert pending_space_report(state_with(level=c.INTEGRITY_LEVEL - 1), full) == c.ReportRoom(
-        room=NOW
-    )
+    assert pending_space_report(state_with(empty), empty) is None
+    assert pending_space_report(state_with(empty), full) == c.ReportRoom(room=full)
 
 
 def test_evictable_images_count_as_free_space(tmp_path: Path) -> None:
@@ -113,41 +98,4 @@ async def test_node_reports_at_startup_and_when_its_usage_changes(
     state = replace(state, nodes=state.nodes.insert("n2", replace(state.nodes["n1"], name="n2")))
     assert evictable_bytes(state, "n1", stored) == 0, "local VMs need the image"
     assert evictable_bytes(state, "n2", stored) == 512
-    await node.stop()
-
-
-async def test_node_reports_as_soon_as_the_feature_level_rises(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(disk_space_loop, "MIN_INTERVAL_SECONDS", 0.0)
-    node = InProcessNode(tmp_path)
-    await node.start(serve=False)
-    state, proposals = state_with(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
-
-    applied = Watermark()
-
-    async def upgrade(watched: WatchedValues | None = None) -> AsyncIterator[int]:
-        nonlocal state
-        async for index in applied.watch(watched):
-            yield index
-            state = replace(state, level=c.PLACEMENT_LEVEL)
-            applied.advance(index + 1)
-
-    async def propose(body: c.Body) -> Outcome:
-        proposals.put_nowait(body)
-        return await asyncio.Future()
-
-    ports = DiskSpacePorts(
-        node="n1",
-        state=lambda: state,
-        watch=upgrade,
-        propose=propose,
-        images=node.images,
-        data_dir=tmp_path,
-    )
-    loop = DiskSpaceLoop(ports, on_failure=node.defects.append)
-    loop.start()
-    async with asyncio.timeout(disk_space_loop.MAX_INTERVAL_SECONDS / 2):
-        assert isinstance(await proposals.get(), c.ReportRoom)
-    await loop.close()
     await node.stop()

@@ -7,22 +7,20 @@ from pathlib import Path
 
 import pytest
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
 from blixard.guard.processes import guest_uuids
 from blixard.model.replicated.commands import Body
-from blixard.model.replicated.health import RESET_FACTS_LEVEL, NodeHealth
+from blixard.model.replicated.health import NodeHealth
 from blixard.model.replicated.records import Outcome
 from blixard.reconcile.host import health_loop
 from tests.support.clusters.ha_model import HaCluster
 from tests.support.vm.guard import stand_in_guests
 
 
-@pytest.mark.parametrize("level", [RESET_FACTS_LEVEL - 1, RESET_FACTS_LEVEL])
 @pytest.mark.parametrize("is_foreign", [False, True])
 async def test_foreign_guest_beside_a_hung_pool(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, level: int, is_foreign: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_foreign: bool
 ) -> None:
     monkeypatch.setattr(health_loop, "INTERVAL_SECONDS", 0.01)
     cluster, checks = HaCluster(), asyncio.Queue[NodeHealth]()
@@ -36,7 +34,7 @@ async def test_foreign_guest_beside_a_hung_pool(
         started = {start().uuid} if is_foreign else set()  # Other tests run guests too.
         ports = health_loop.HealthPorts(
             node="n1",
-            state=lambda: replace(cluster.state, level=level),
+            state=lambda: cluster.state,
             watch=Watermark().watch,
             propose=propose,
             data_dir=tmp_path,
@@ -49,6 +47,4 @@ async def test_foreign_guest_beside_a_hung_pool(
         health = await checks.get()
         await loop.close()
     assert loop.has_only_own_guests() != is_foreign
-    assert health.has_foreign_guests is (
-        True if is_foreign and level == RESET_FACTS_LEVEL else UNSET
-    )
+    assert health.has_foreign_guests is (True if is_foreign else UNSET)

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.host_shutdown import HOST_SHUTDOWN_LEVEL, ReportHostShutdown
+from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.reconcile.host import shutdown_report_loop
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state import codec
@@ -69,12 +69,6 @@ async def test_announcement_that_is_committed_after_the_boot_is_withdrawn(node: 
     await node.loop.report(is_shutting_down=False)
     await node.propose(ReportHostShutdown(is_shutting_down=True))
     await until(lambda: not node.state.host_shutdowns)
-
-
-async def test_nothing_is_announced_to_older_nodes(node: Node) -> None:
-    node.state = before = replace(node.state, level=HOST_SHUTDOWN_LEVEL - 1)
-    await node.loop.report(is_shutting_down=True)
-    assert node.state is before
 
 
 async def test_removal_of_the_node_forgets_its_announcement(node: Node) -> None:

@@ -53,7 +53,7 @@ def image(name: str = "debian", version: str = "1", **extra: Any) -> ImageRecord
 
 
 def state(*images: ImageRecord, rules: ImageRules = DEFAULT, **extra: Any) -> ClusterState:
-    found = ClusterState(level=c.PLACING_LEVEL, image_rules=rules, clock_ms=100 * DAY_MS)
+    found = ClusterState(level=c.FEATURE_LEVEL, image_rules=rules, clock_ms=100 * DAY_MS)
     for name, place in LOCATIONS.items():
         region, zone = place.split("/")
         node = NodeRecord(name=name, labels={"region": region, "zone": zone})

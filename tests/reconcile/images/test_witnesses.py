@@ -36,9 +36,8 @@ OLD = "0" * 64
 
 @pytest.fixture
 def empty(spread: ClusterState) -> ClusterState:
-    """Three nodes at the feature level that has witnesses, without an image."""
-    state = tell(spread, "n1", c.DropImage(name="tiny", version="1"))
-    return replace(state, level=c.WITNESSES_LEVEL)
+    """Three nodes without an image."""
+    return tell(spread, "n1", c.DropImage(name="tiny", version="1"))
 
 
 def put(node: str, manifest: str, version: str = "1", **fields: Any) -> c.PutImage:
@@ -64,7 +63,7 @@ def forger(node: str, *bodies: c.Body) -> Actor:
 
 
 def final_worlds(state: ClusterState, liars: set[str], *actors: Actor) -> list[World]:
-    world = World(state, frozenset(), actors, liars=frozenset(liars), level=c.WITNESSES_LEVEL)
+    world = World(state, frozenset(), actors, liars=frozenset(liars))
     return explore(world)[1]
 
 
@@ -124,11 +123,3 @@ def test_older_levels_have_no_witnesses(empty: ClusterState) -> None:
     state = apply_all(state, c.WITNESSES_LEVEL, ("n3", hold("n3", OLD)), ("n1", hold("n1", OLD)))
     assert state.images["tiny:1"].witnesses == ("n2", "n3")
     assert s.build_fetch_request(state, "n1", SHA, Priority.BOOT).is_confirmed
-
-
-def test_manifest_is_not_reported_below_the_required_feature_level(empty: ClusterState) -> None:
-    state = apply_all(empty, c.PLACING_LEVEL, ("n1", c.PutImage(image=image(holders=("n1",)))))
-    steps = s.record_replica("n2", SHA)
-    next(steps)
-    steps.send(GENUINE)
-    assert steps.send(replace(state, level=c.WITNESSES_LEVEL - 1)) == s.Propose(hold("n2", ""))

@@ -8,18 +8,16 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from msgspec import UNSET, msgpack
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.daemon.migration import link_rate
 from blixard.hypervisor.contract.migration import NativeEndpoint
-from blixard.hypervisor.contract.native_tls import NativeRequest
 from blixard.hypervisor.host import migration_sockets
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import DataPath, DataPathChoice, OperationRecord, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MemberRecord
-from blixard.reconcile.migration import data_path
 from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.support.clusters.in_process_hosts import Hosts
@@ -111,19 +109,6 @@ async def test_guest_that_predates_a_qemu_upgrade_uses_the_tunnel_once(hosts: Ho
     assert (await migrate(hosts, "n1")).data_path == NATIVE
 
 
-async def test_target_refuses_native_tls_from_a_source_of_version_0_13(
-    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def encode_as_0_13(request: NativeRequest) -> bytes:
-        return msgpack.encode({"ports": request.ports, "public_key": request.public_key})
-
-    monkeypatch.setattr("blixard.reconcile.migration.data_path.encode", encode_as_0_13)
-    await hosts.vm()
-    operation = await migrate(hosts, "n2")
-    assert fallback_reason(operation).endswith("may use native TLS without multifd")
-    assert operation.attempts is UNSET
-
-
 async def test_last_attempt_uses_the_tunnel_if_native_tls_keeps_failing(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -142,14 +127,12 @@ async def test_last_attempt_uses_the_tunnel_if_native_tls_keeps_failing(
     assert fallback_reason(operation).startswith("2 attempts failed before")
 
 
-async def test_offline_migration_and_older_nodes_use_the_tunnel(hosts: Hosts) -> None:
+async def test_offline_migration_uses_the_tunnel(hosts: Hosts) -> None:
     await hosts.vm("off", on=False)
     assert "only for live migrations" in fallback_reason(await migrate(hosts, "n2", "off"))
     await hosts.vm()
     live = plan_migration(hosts.state, MigrationRequest(vm="web1", target="n2")).operation
     assert tunnel_reason(hosts.state, live) == ""
-    older = replace(hosts.state, level=c.DATA_PATH_LEVEL - 1)
-    assert tunnel_reason(older, live).startswith("not all nodes of the cluster run a version")
 
 
 def record_endpoints(
@@ -221,5 +204,3 @@ async def test_plan_says_why_a_limited_migration_is_not_compressed(
     set_qemu_version(hosts, "n2", "9.2.0")
     reason = "node n2 has no QEMU 10.0, which compression needs"
     assert await plan() == replace(NATIVE, compression_reason=reason)
-    monkeypatch.setattr(data_path, "COMPRESSION_LEVEL", hosts.state.level + 1)
-    assert await plan() == NATIVE, "an older node could not decode the reason"

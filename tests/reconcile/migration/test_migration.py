@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 from msgspec import UNSET
-from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import MigrationLimits
@@ -21,7 +20,6 @@ from blixard.model.operation import MigrationWay, OperationState
 from blixard.model.replicated.commands import ChangeVm
 from blixard.reconcile.migration import source_lost
 from blixard.reconcile.migration.ports import TargetOffer, decode
-from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.support.clusters.in_process_hosts import Hosts
 
 
@@ -102,15 +100,6 @@ async def test_sockets_left_by_a_killed_daemon_are_removed(
     leftover.touch()
     await hosts.wait_finished(key)
     assert not leftover.parent.exists()
-
-
-async def test_migration_is_refused_below_the_required_feature_level(hosts: Hosts) -> None:
-    """The error names the old version, not the host properties that old nodes do not report."""
-    await hosts.vm()
-    without_offers = {name: replace(node, offer=UNSET) for name, node in hosts.state.nodes.items()}
-    state = replace(hosts.state, level=8, nodes=without_offers)
-    with pytest.raises(BlixardError, match="install this version on each node"):
-        plan_migration(state, MigrationRequest(vm="web1", target="n2"))
 
 
 async def test_stopped_vm_is_migrated_offline(hosts: Hosts) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationState
@@ -82,16 +81,3 @@ async def test_snapshots_are_not_reported_lost_while_they_cannot_be_restored(hos
     await hosts.until(lambda: hosts.state.vms[vm.uuid].settled)
     hosts["n2"].faults.failure = fail("", Code.INTERNAL)
     await revert(hosts, vm.uuid)
-
-
-async def test_cluster_with_an_older_node_refuses(hosts: Hosts) -> None:
-    plain, uefi = await hosts.vm(), await hosts.vm("uefi", firmware=Firmware.UEFI)
-    machine = hosts.log.machine
-    machine.state = replace(machine.state, level=c.SNAPSHOT_MIGRATION_LEVEL - 1)
-    refused = await snapshot(hosts, uefi.uuid)
-    assert refused.state is SnapshotState.FAILED
-    assert "older version" in refused.message
-    await snapshot(hosts, plain.uuid)
-    operation = await hosts.wait_finished(hosts.migrate("web1", "n2"))
-    assert operation.state is OperationState.FAILED
-    assert "has the snapshots before" in operation.message

@@ -6,7 +6,6 @@ import errno
 from pathlib import Path
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.host import locks
@@ -134,21 +133,3 @@ async def test_the_results_outlast_a_lost_mount(hosts: Hosts, tmp_path: Path) ->
     (tmp_path / "nas").rename(tmp_path / "unmounted")
     await until(lambda: hosts.state.pools["nas"].reports["n1"].problem, "the problem is reported")
     assert not fencing_blocker(hosts.state, vm, "n2")
-
-
-async def test_a_cluster_that_is_being_upgraded_keeps_its_reports_and_its_arming(
-    hosts: Hosts,
-) -> None:
-    vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
-    hosts.log.machine.state = replace(hosts.state, level=c.POOLS_LEVEL)
-    await until(
-        lambda: all(
-            report.fencing is UNSET for report in hosts.state.pools["nas"].reports.values()
-        ),
-        "the reports have the old format",
-    )
-    assert not arming_blocker(hosts.state, vm)
-
-    hosts.log.machine.state = replace(hosts.state, level=c.POOL_FENCING_LEVEL)
-    assert "have not tested" in arming_blocker(hosts.state, vm)
-    await until(lambda: not arming_blocker(hosts.state, vm), "the lock test has passed")

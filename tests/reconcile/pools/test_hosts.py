@@ -408,17 +408,11 @@ async def test_a_volume_of_a_highly_available_vm_stays_on_shared_pools(
     state = replace(hosts.state, volumes=hosts.state.volumes.insert("data", volume))
     spec = replace(vm.spec, disks=(DiskSpec(volume="data", size_mib=4),))
     state = vm_table.put(state, replace(vm, spec=spec))
-    assert plan_volume(state, "data", node="n1", pool=pool).body
+    assert plan_volume(state, "data", pool=pool).body
 
     state = vm_table.put(state, replace(vm, spec=replace(spec, ha=HaMode.RESTART)))
     with pytest.raises(BlixardError, match="needs all disks on shared pools"):
-        plan_volume(state, "data", node="n1", pool=pool)
-
-
-@pytest.mark.parametrize("pool", ["", "nas"])
-async def test_a_volume_requested_from_a_witness_goes_to_a_node(hosts: Hosts, pool: str) -> None:
-    plan = plan_volume(hosts.state, "data", size_mib=4, node="witness", pool=pool)
-    assert plan.after.node == "n1"
+        plan_volume(state, "data", pool=pool)
 
 
 async def test_a_snapshot_is_taken_before_a_pending_move_and_survives_a_failover(

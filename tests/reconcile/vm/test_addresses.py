@@ -74,9 +74,8 @@ def test_vm_from_another_subnet_gets_a_cluster_unique_address() -> None:
         assert found.addresses[A] not in {FIRST, Y}
 
 
-def test_no_address_is_assigned_without_support_or_during_deletion() -> None:
+def test_no_address_is_assigned_without_a_subnet_or_during_deletion() -> None:
     state, record = create_vm(BASE, on_nat(A))
-    assert plan_addresses(replace(state, level=c.ADDRESSES_LEVEL - 1), record, None) is None
     assert plan_addresses(state, replace(record, deleting=True), None) is None
     without_subnet = replace(state.nodes["n1"], nat_subnet=UNSET)
     assert (

@@ -23,7 +23,6 @@ from blixard.model.vm import DesiredState, SnapshotState, VmState, WaitCondition
 from blixard.reconcile.images import streams
 from blixard.reconcile.replication.plan import is_update_suspended
 from blixard.reconcile.vm import streaming
-from blixard.services.validation.version_gate import check_levels
 from blixard.state import codec
 from tests.reconcile.vm.test_image_wait import SHA, create, image_source, mover
 from tests.services.pools.test_pools import put
@@ -118,18 +117,6 @@ async def test_export_is_closed_if_the_complete_file_has_the_wrong_hash(
     (export,) = mover(node).streams
     assert export.closed.is_set()
     assert not await node.images.is_intact(SHA)
-
-
-async def test_both_settings_need_the_feature_level(node: InProcessNode) -> None:
-    older = replace(node.state, level=c.STREAMING_LEVEL - 1)
-    spec = replace(r.CreateVmRequest().spec, image_streaming=ImageStreaming.ENABLED)
-    check_levels(older, r.SetImageRulesRequest(), 0)
-    for request in (
-        r.SetImageRulesRequest(rules=ImageRules(streaming=True)),
-        r.CreateVmRequest(spec=spec),
-    ):
-        with pytest.raises(BlixardError, match="not all nodes support"):
-            check_levels(older, request, 0)
 
 
 async def test_trace_is_passed_to_the_export_and_is_deleted_with_its_image(

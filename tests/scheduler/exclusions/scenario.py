@@ -124,7 +124,7 @@ class Scenario:
     def move(self, pool: str, *, with_volume: bool = True) -> None:
         self.update(pool=pool)
         if with_volume:
-            self.commit(plan_volume(self.state, "data", node="n1", pool=pool).body)
+            self.commit(plan_volume(self.state, "data", pool=pool).body)
             self.report()
         for disk in disks_of(self.state, self.vm):
             if disk.requested_pool != disk.location.pool:

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.ha import POWER_CYCLE_LEVEL, VmHa
+from blixard.model.ha import VmHa
 from blixard.model.replicated import ha
 from blixard.scheduler.ha.expiry import plan_bmc_queries
-from blixard.scheduler.ha.failover import plan_failovers
-from blixard.scheduler.ha.grace import plan_outage_notes
 from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.scheduler.placement.filters import constraint_objections
 from blixard.services.views.ha import vm_ha
@@ -116,15 +113,6 @@ def test_ended_wait_asks_the_bmc_but_leaves_the_guests_their_time() -> None:
     end_wait(cluster)
     (query,) = plan_bmc_queries(cluster.state, cluster.watch, cluster.timings)
     assert not query.may_power_off
-
-
-def test_cluster_with_older_nodes_waits_without_a_record() -> None:
-    cluster = cold_start()
-    cluster.run(200)
-    state = leases.put(cluster.state, replace(cluster.state.leases["n1"], outage=UNSET))
-    state = replace(state, level=POWER_CYCLE_LEVEL - 1)
-    assert not plan_outage_notes(state, cluster.watch, cluster.timings)
-    assert not plan_failovers(state, cluster.watch, age_ms=cluster.now_ms, timings=cluster.timings)
 
 
 def test_host_that_is_shutting_down_gets_no_vms_and_shows_its_time() -> None:

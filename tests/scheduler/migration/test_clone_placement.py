@@ -6,13 +6,11 @@ from collections import Counter
 from typing import Any
 
 import pytest
-from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementRules, PlacementSpec, Strategy
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.clones import CLONE_PLACEMENT_LEVEL
 from blixard.model.replicated.records import VmReport
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
 from blixard.scheduler.migration.clone_placement import plan_clone_migration, waiting_message
@@ -90,12 +88,6 @@ def test_unfinished_clones_count_on_their_targets(strategy: Strategy) -> None:
 def test_a_full_node_still_copies_the_disks() -> None:
     state = replace(state_with(), placement_rules=PlacementRules(enforced=True))
     assert nodes(with_clones(state, "abc", memory_mib=2500), "abc") == ["n1", "n2", "n3"]
-
-
-def test_a_cluster_with_older_nodes_gets_no_target() -> None:
-    state = replace(state_with(), level=CLONE_PLACEMENT_LEVEL - 1)
-    state = with_clones(state, "a", placement=APART)
-    assert creation(state, "b", placement=APART).vm.clone_target is UNSET
 
 
 def test_a_blocked_clone_waits_until_its_node_becomes_its_home() -> None:

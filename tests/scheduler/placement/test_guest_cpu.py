@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.errors import BlixardError
-from blixard.model.host_cpu import RUNNING_HARDWARE_LEVEL, RunningCpu
+from blixard.model.host_cpu import RunningCpu
 from blixard.model.replicated.records import NodeRecord
 from blixard.model.vm import VmSpec
 from blixard.reconcile.vm.domain import guest_platform
@@ -43,7 +43,6 @@ def test_report_has_only_the_differences_from_the_baseline() -> None:
     difference = reported_cpu(state, "b", report)
     assert difference == RunningCpu(added=("adx",), missing=("avx2",))
     assert reported_cpu(state, "b", replace(report, cpu=difference)) == difference
-    assert reported_cpu(replace(state, level=RUNNING_HARDWARE_LEVEL - 1), "b", report) is UNSET
 
     guest = replace(vm(1), report=replace(report, cpu=difference))
     assert "lacks adx" in platforms.live_migration_blocker(guest, NEW, OLD, state.platforms)

@@ -26,13 +26,13 @@ def reserve_after(state: ClusterState, *hosts_gib: int) -> int:
     [((2,), 512), ((32,), 2048), ((512, 64), 2048), ((64, 16), 1024), ((8, 64), 512)],
 )
 def test_reserve_follows_the_smallest_host(hosts_gib: tuple[int, ...], mib: int) -> None:
-    assert reserve_after(ClusterState(level=22), *hosts_gib) == mib
+    assert reserve_after(ClusterState(), *hosts_gib) == mib
 
 
 def test_chosen_reserve_stays() -> None:
-    state = ClusterState(level=22, placement_rules=PlacementRules(host_memory_mib=4096))
+    state = ClusterState(placement_rules=PlacementRules(host_memory_mib=4096))
     assert reserve_after(state, 64, 16) == 4096
 
 
 def test_reserve_stays_once_there_are_vms() -> None:
-    assert reserve_after(ClusterState(level=22, vms=World().state.vms), 64) == 512
+    assert reserve_after(ClusterState(vms=World().state.vms), 64) == 512

@@ -131,15 +131,15 @@ def test_cost_of_fetching_an_image_grows_with_its_size() -> None:
 
 
 def test_reasons_why_a_node_cannot_fetch_the_image() -> None:
-    def reason(level: int, *sharing: str) -> str:
+    def reason(*sharing: str) -> str:
         nodes = {n: NodeRecord(name=n, image_sharing=n in sharing) for n in "abcd"}
-        known = ClusterState(nodes=HashTrieMap(nodes), level=level)
+        known = ClusterState(nodes=HashTrieMap(nodes))
         return fetch_blocker(known, image("a", "c", "gone"), "b")
 
-    assert not reason(FEATURE_LEVEL, "b", "c")
-    assert reason(FEATURE_LEVEL, "a", "c") == "p2p.enable_image_sharing is false on that node"
-    assert reason(FEATURE_LEVEL, "b") == "p2p.enable_image_sharing is false on a, c"
-    assert reason(4, "a", "b") == "no other node can provide the image"
+    assert not reason("b", "c")
+    assert reason("a", "c") == "p2p.enable_image_sharing is false on that node"
+    assert reason("b") == "p2p.enable_image_sharing is false on a, c"
+    assert fetch_blocker(cluster("b"), image("gone"), "b") == "no other node can provide the image"
 
 
 def test_image_without_a_replica_is_refused() -> None:

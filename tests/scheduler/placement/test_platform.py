@@ -9,13 +9,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.daemon.host.node_report import record_for_level
 from blixard.model.errors import BlixardError
 from blixard.model.hardware import NicModel
-from blixard.model.host_cpu import NIC_MODELS_LEVEL, HostOffer, RunningCpu
+from blixard.model.host_cpu import HostOffer, RunningCpu
 from blixard.model.image import ImageFormat
 from blixard.model.platform import NO_BOOT_ROM, Platform, PlatformWish
-from blixard.model.replicated.commands import FEATURE_LEVEL, INTEGRITY_LEVEL, PLATFORM_LEVEL
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord, VmReport
 from blixard.model.vm import VmSpec
 from blixard.reconcile.vm.domain import guest_platform
@@ -39,9 +38,9 @@ def with_offer(record: NodeRecord, name: str = "c", **changes: Any) -> NodeRecor
     return replace(record, name=name, offer=replace(record.offer, **changes))
 
 
-def cluster(*nodes: NodeRecord, level: int = FEATURE_LEVEL, **tables: Any) -> ClusterState:
+def cluster(*nodes: NodeRecord, **tables: Any) -> ClusterState:
     return ClusterState(
-        level=level, nodes=HashTrieMap({node.name: node for node in nodes}), **tables
+        level=FEATURE_LEVEL, nodes=HashTrieMap({node.name: node for node in nodes}), **tables
     )
 
 
@@ -93,9 +92,6 @@ def test_vms_get_no_platform_until_all_nodes_have_reported() -> None:
     assert "have not been reported yet by c" in platforms.no_platform_reason(
         cluster(OLD, unreported)
     )
-    older = cluster(OLD, level=PLATFORM_LEVEL - 1)
-    assert platforms.platform_for_new_vm(older, OLD) == (UNSET, None)
-    assert "not all nodes" in platforms.no_platform_reason(older)
 
 
 def test_first_vm_sets_the_platform_and_it_is_never_raised_automatically() -> None:
@@ -198,10 +194,10 @@ def test_guests_stay_among_nodes_of_one_kind(target: NodeRecord, field: str) -> 
     assert blocker.startswith(f"{field}: ")
 
 
-def test_only_new_platforms_drop_the_boot_rom_and_only_once_all_nodes_can() -> None:
-    before = platforms.newest_common_platform(cluster(OLD, level=INTEGRITY_LEVEL - 1))
-    assert before is not None
-    assert before.nic_boot_rom is UNSET  # a node of version 0.10.0 could not read the field
+def test_only_new_platforms_drop_the_boot_rom() -> None:
+    first = platforms.newest_common_platform(cluster(OLD))
+    assert first is not None
+    before = replace(first, nic_boot_rom=UNSET)  # as in an old record
     after = platforms.newest_common_platform(cluster(OLD, platforms=HashTrieMap({1: before})))
     assert after is not None
     assert after.nic_boot_rom == NO_BOOT_ROM
@@ -239,7 +235,6 @@ def test_vm_is_kept_off_a_node_that_lacks_its_network_card() -> None:
     assert "vmxnet3" in platforms.live_migration_blocker(imported, OLD, lacking, TABLE)
     with pytest.raises(BlixardError, match="QEMU on c does not support the network card vmxnet3"):
         check_new_vm(cluster(lacking), imported, "c")
-    assert record_for_level(lacking, NIC_MODELS_LEVEL - 1).offer == OLD.offer
     restored, warnings = platforms.without_unavailable_models(cluster(lacking), imported.spec)
     assert (restored.nic_model, len(warnings)) == (NicModel.E1000E, 1)
 

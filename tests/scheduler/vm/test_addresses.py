@@ -73,17 +73,6 @@ def test_full_subnet_falls_back_to_addresses_free_on_the_node() -> None:
     assert addresses(state, on_nat(C)) == (UNSET,), "left to DHCP"
 
 
-def test_nodes_assign_addresses_below_the_required_feature_level() -> None:
-    older = replace(BASE, level=c.ADDRESSES_LEVEL - 1)
-    assert addresses(older, on_nat(A)) == (UNSET,)
-    with pytest.raises(BlixardError, match="not all nodes") as caught:
-        addresses(older, on_nat(A, X))
-    assert (caught.value.code, caught.value.field) == (
-        Code.FAILED_PRECONDITION,
-        "spec.nics[0].address",
-    )
-
-
 @pytest.mark.parametrize("address", ["10.9.0.9", "10.9.0.15", "192.168.147.5"])
 def test_address_outside_the_guest_range_is_refused_with_the_range(address: str) -> None:
     with pytest.raises(BlixardError) as caught:

@@ -8,12 +8,11 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.errors import BlixardError, Reason
+from blixard.model.errors import Reason
 from blixard.model.ha import HaMode
 from blixard.model.live_copy import LiveCopyStatus
 from blixard.model.placement import PlacementSpec
 from blixard.model.pool import DiskLocation
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.vm import Forward, NicSpec
@@ -55,7 +54,6 @@ class LiveRestore(Situation):
         body, warnings = plan_cancellation(
             Scope(["default"]).view(self.state), self.vm(), self.copy
         )
-        assert (body.settings is UNSET) is (self.state.level < c.ACTIVITIES_LEVEL)
         self.commit(body)
         assert not self.vm().live_copy
         return "; ".join(warnings)
@@ -109,16 +107,6 @@ def test_the_pool_of_the_replaced_disks_is_reserved() -> None:
         assert cluster.propose(body).reason == Reason.LIVE_COPY
 
 
-@pytest.mark.parametrize("level", [c.ACTIVITIES_LEVEL - 1, c.ACTIVITIES_LEVEL])
-def test_free_resources_return_unchanged(level: int) -> None:
+def test_free_resources_return_unchanged() -> None:
     cluster = LiveRestore()
-    cluster.state = replace(cluster.state, level=level)
     assert (cluster.cancel(), cluster.vm().spec.nics) == ("", (NIC,))
-
-
-def test_with_older_nodes_the_conflict_is_named() -> None:
-    cluster = LiveRestore()
-    cluster.add_rival(replace(OTHER_NIC, address=NIC.address))
-    cluster.state = replace(cluster.state, level=c.ACTIVITIES_LEVEL - 1)
-    with pytest.raises(BlixardError, match=f"{NIC.address} is no longer available"):
-        cluster.cancel()

@@ -31,8 +31,7 @@ class MoverHost:
     def __init__(self, root: Path, number: int, others: dict[str, MoverHost]) -> None:
         who = member(number)
         self.peer = Peer(name=who.name, uri=who.uri, host=who.host)
-        self.store = ImageStore(root / who.name, manifest_kind=lambda: self.kind)
-        self.kind = HashKind.BLAKE3
+        self.store = ImageStore(root / who.name, manifest_kind=HashKind.BLAKE3)
         self.others = others
         self.address = "127.0.0.1"
         self.port = 0

@@ -300,11 +300,6 @@ HA_DEFECTS = (
         storage=Storage.SHARED,
     ),
     HaDefect(
-        "shared_guest_armed_with_an_old_guard",
-        ((arming_plan, "unlistable", _returning(frozenset())),),
-        storage=Storage.SHARED_OLD_GUARD,
-    ),
-    HaDefect(
         "hook_ignores_the_lease",
         ((DaemonModel, "hook_allows", _returning(value=True)),),
         events=(Event.GUEST_EXIT,),

@@ -50,10 +50,6 @@ def test_invariants_hold_if_the_wait_after_a_shutdown_is_shortened(storage: Stor
     )
 
 
-def test_guard_that_cannot_kill_gets_no_guest_on_a_shared_pool() -> None:
-    assert HaSearch(0, storage=Storage.SHARED_OLD_GUARD).run().exhaustive
-
-
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(900)

@@ -1,4 +1,4 @@
-"""Creates a member's initial files, for a new cluster, a join or an upgrade of a pre-Raft node.
+"""Creates a member's initial files, for a new cluster or a join.
 
 The identity file is always written last, atomically. Until then the directory belongs to no member,
 and the next attempt discards the files of an interrupted attempt.
@@ -7,13 +7,10 @@ and the next attempt discards the files of an interrupted attempt.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
-from contextlib import closing
+from collections.abc import Iterable
 from pathlib import Path
 
-import msgspec
-
-from blixard.consensus.core.messages import NO_NODE, ConfState, Entry, HardState, SnapshotMeta
+from blixard.consensus.core.messages import NO_NODE, ConfState, HardState, SnapshotMeta
 from blixard.consensus.storage.durable import (
     make_directory,
     sync_directory_entries,
@@ -90,7 +87,7 @@ def _create(
                 raise _occupied_error(directory, existing.value)
             if not _is_incomplete(directory):
                 raise _occupied_error(directory, f"a log without the file {IDENTITY}")
-            write_initial_files(directory, identity, first, state, hard_state, ())
+            write_initial_files(directory, identity, first, state, hard_state)
         finally:
             lock.release()
 
@@ -101,15 +98,10 @@ def write_initial_files(
     first: SnapshotMeta,
     data: Iterable[bytes],
     hard_state: HardState,
-    batches: Iterable[list[Entry]],
-    *,
-    before_identity: Callable[[], None] = lambda: None,
 ) -> None:
     """Write a snapshot, then a log that continues from it, and finally the identity.
 
-    :param hard_state: the hard state at the snapshot. The entries in ``batches`` follow the
-        snapshot and are stored as committed.
-    :param before_identity: called once everything except the identity is durable.
+    :param hard_state: the hard state at the snapshot.
 
     The caller must hold the lock and must have checked that existing files can be discarded. Raises
     UNAVAILABLE if the disk is full.
@@ -118,13 +110,9 @@ def write_initial_files(
     with translate_write_errors(directory):
         clear_incomplete(directory)
         SnapshotDirectory.create(directory / STATES, first, data)
-        with closing(
-            RaftLog.create(directory / ENTRIES, log_id=log_id, start=first, hard_state=hard_state)
-        ) as log:
-            for entries in batches:
-                hard_state = msgspec.structs.replace(hard_state, commit=entries[-1].index)
-                log.save(hard_state, entries, must_sync=True)
-        before_identity()
+        RaftLog.create(
+            directory / ENTRIES, log_id=log_id, start=first, hard_state=hard_state
+        ).close()
         write_identity(directory, identity, log_id)
 
 

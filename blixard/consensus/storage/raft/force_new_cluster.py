@@ -60,7 +60,7 @@ def create_sole_voter(
         lock = DirectoryLock.acquire(directory)
         try:
             hard_state = HardState(first.term, NO_NODE, first.index)
-            write_initial_files(directory, identity, first, state, hard_state, ())
+            write_initial_files(directory, identity, first, state, hard_state)
         finally:
             lock.release()
 

@@ -4,9 +4,8 @@ The two newest snapshots are kept, along with the log since the older snapshot. 
 newest snapshot therefore causes a longer replay but no data loss.
 
 A snapshot at index 0 has no data. A joining member starts with such a snapshot and an empty
-configuration. A node that is upgraded from the pre-Raft single-node engine without any snapshot
-also starts at index 0, but with itself as the only voter (see
-`blixard.consensus.storage.raft.upgrade`).
+configuration. A log that was converted from version 0.1.0 or 0.2.0 without any snapshot also starts
+at index 0, but with its node as the only voter.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ from blixard.consensus.storage.raft.layout import (
     ENTRIES,
     INCOMING,
     STATES,
-    remove_old_files,
+    state_of,
     translate_directory_errors,
 )
 from blixard.consensus.storage.raft.log import RaftLog
@@ -104,6 +104,7 @@ class RaftStore:
     ) -> RaftStore:
         identity = read_identity(directory)
         if identity is None:
+            state_of(directory)  # raises a better error for a log from before Raft
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{directory} is not the data directory of a cluster member: create a cluster, or "
@@ -112,7 +113,6 @@ class RaftStore:
         if expected is not None:
             check_identity(directory, identity[0], expected)
         with translate_write_errors(directory):
-            remove_old_files(directory)
             if not (directory / ENTRIES).is_dir():
                 finish_move(directory)
         snapshots = SnapshotDirectory.open(directory / STATES)
@@ -173,8 +173,8 @@ class RaftStore:
     def newest_snapshot(self) -> SnapshotFile | None:
         """The newest snapshot, or None if there is none with data.
 
-        The result can be None only on a node that has just joined, or on a node that had no
-        snapshot when it was upgraded from the single-node engine.
+        The result can be None only on a node that has just joined, or on a node whose log was
+        converted from version 0.1.0 or 0.2.0 without a snapshot.
         """
         newest = self._snapshots.newest
         return newest if newest.meta.index else None

@@ -20,7 +20,7 @@ from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_path, check_uuid
 from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage, remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory
-from blixard.hypervisor.host.layout import VmFiles, is_in_pool, is_shared, is_shared_file
+from blixard.hypervisor.host.layout import VmFiles, is_in_pool, is_shared
 from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
@@ -100,10 +100,8 @@ class IncomingMigrations:
             volumes={disk.name: disk.path for disk in domain.disks},
             cards={mac: (definition.kind, definition.source) for mac, definition in nics.items()},
             owner=self.client.owner,
-            direct_io=not buffered or any(map(is_shared_file, domain.disk_paths)),
             buffered_disks=buffered,
             live=live,
-            accepts_snapshots=True,
         )
 
     async def _receive(

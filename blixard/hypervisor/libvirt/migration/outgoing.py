@@ -155,7 +155,7 @@ class OutgoingMigrations:
         on_left: Callable[[], None],
     ) -> bool:
         metadata, files = await self._call("list the snapshots and volumes", uuid, _list_files)
-        with_snapshots = bool(metadata.snapshots) and layout.accepts_snapshots
+        with_snapshots = bool(metadata.snapshots)
         if with_snapshots:
             notes = msgspec.msgpack.encode(offline_files.relocate_metadata(metadata, layout))
             freeze = self._call("create overlays for the disks", uuid, snapshots.freeze_disks)

@@ -261,14 +261,11 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
     source.set("file", path)
     if name == ROOT_DISK:
         _relocate_base(disk, layout)
-    if layout.buffered_disks is None:
-        set_cache_mode(disk, buffered=not (layout.direct_io or is_shared(path)))
-    else:
-        set_cache_mode(disk, buffered=path in layout.buffered_disks)
+    set_cache_mode(disk, buffered=path in layout.buffered_disks)
 
 
 def _relocate_base(disk: Element, layout: TargetLayout) -> None:
-    if layout.base_format and not has_base(disk) and (end := disk.find("backingStore")) is not None:
+    if not has_base(disk) and (end := disk.find("backingStore")) is not None:
         # The disk has moved out of an RBD pool while the guest was running. Its file is complete
         # without the base image, but the target's new file is not.
         disk[list(disk).index(end)] = base_element(layout.base_path, layout.base_format)

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from blixard.consensus.core.messages import ConfState
-from blixard.consensus.storage.log import Log
-from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
-from blixard.consensus.storage.raft.upgrade import upgrade_single_node
-from blixard.consensus.storage.snapshot import Snapshot
+from blixard.consensus.core.messages import (
+    ConfChange,
+    ConfChangeOp,
+    ConfChangeSingle,
+    ConfState,
+    Entry,
+    EntryKind,
+    HardState,
+    SnapshotMeta,
+    encode_conf_change,
+)
+from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap, write_initial_files
+from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.cluster import Cluster, identity_of
-from tests.support.raft.legacy_log import write_snapshot
 
 VOTERS = ConfState(voters=(1, 2, 3))
 
@@ -95,27 +102,23 @@ def bootstrapped(directory: Path) -> list[str]:
     return ["from the start"]
 
 
-def upgraded(directory: Path) -> list[str]:
-    """Upgrade a single-node engine's log that has no snapshot, and return its state."""
-    log = Log.open(directory / "log")
-    log.append([b"old", b"older"])
-    log.close()
-    upgrade_single_node(directory, identity_of(1))
+def converted(directory: Path) -> list[str]:
+    """Write the log into which a release converted 0.2.0's log without a snapshot."""
+    directory.mkdir()
+    first = SnapshotMeta(conf_state=ConfState(voters=(1,)))
+    write_initial_files(directory, identity_of(1), first, (b"",), HardState(1, 1, 0))
+    add = ConfChange(changes=(ConfChangeSingle(ConfChangeOp.ADD_VOTER, 1),))
+    entries = [
+        Entry(1, 1, EntryKind.NORMAL, b"old"),
+        Entry(1, 2, EntryKind.NORMAL, b"older"),
+        Entry(1, 3, EntryKind.CONF_CHANGE_V2, encode_conf_change(add)),
+    ]
+    with closing(RaftStore.open(directory)) as store:
+        store.save(HardState(1, 1, 3), entries, must_sync=True)
     return ["1:old", "2:older"]
 
 
-def upgraded_with_snapshot(directory: Path) -> list[str]:
-    expected = ["1:old", "2:older"]
-    log = Log.open(directory / "log")
-    log.append([b"old", b"older"])
-    log.close()
-    old = Snapshot(2, json.dumps(expected).encode())
-    write_snapshot(directory, old)
-    upgrade_single_node(directory, identity_of(1))
-    return expected
-
-
-@pytest.mark.parametrize("make", [bootstrapped, upgraded, upgraded_with_snapshot])
+@pytest.mark.parametrize("make", [bootstrapped, converted])
 def test_joining_member_learns_of_the_initial_voter(
     tmp_path: Path, make: Callable[[Path], list[str]]
 ) -> None:

@@ -88,7 +88,7 @@ async def test_hung_guest_is_refused_and_can_be_reclaimed(libvirt_host: LibvirtH
     observation = await backend.observe(domain.uuid)
     assert observation is not None
     assert observation.pid is not None
-    layout = TargetLayout(name=domain.name, directory="", base_path="", owner="")
+    layout = TargetLayout(name=domain.name, directory="", base_path="", base_format="raw", owner="")
     sockets = socket_paths(domain.name, "op-1")
     with stopped(observation.pid):
         with pytest.raises(BlixardError, match=r"stopped \(SIGSTOP\)") as caught:

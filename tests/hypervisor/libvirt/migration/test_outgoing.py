@@ -21,7 +21,9 @@ async def test_abort_returns_if_collecting_the_files_fails(libvirt_host: Libvirt
     backend, domain = libvirt_host.backend, libvirt_host.domain()
     await backend.define(domain)
     await backend.start(domain.uuid)  # an offline migration refuses a running guest
-    layout = TargetLayout(name=domain.name, directory="", base_path="", owner="", live=False)
+    layout = TargetLayout(
+        name=domain.name, directory="", base_path="", base_format="raw", owner="", live=False
+    )
     sockets = socket_paths(domain.name, "op-1")
     send = backend.send(
         domain.uuid, layout, sockets, limits=MigrationLimits(), on_progress=ignore_progress

@@ -68,11 +68,12 @@ def layout_of(target: Domain) -> TargetLayout:
         name=target.name,
         directory=target.directory,
         base_path=target.overlay.base_path,
+        base_format=target.overlay.base_format,
         owner="n2",
         cdrom_path="" if target.cdrom is None else target.cdrom.path,
         volumes={disk.name: disk.path for disk in target.disks},
         cards={mac: (nic.kind, nic.source) for mac, nic in cards.items()},
-        direct_io=False,
+        buffered_disks=tuple(target.disk_paths),
     )
 
 
@@ -167,7 +168,7 @@ def test_a_guest_gets_native_aio_for_its_disks_on_the_target() -> None:
     disks = (Disk(name="data", path=f"/mnt/nas/blixard-shared-{'0' * 16}/volumes/data.qcow2"),)
     domain = example_domain(disks=disks)
     assert source_xml(domain).count(' io="native"') == 2
-    layout = replace(layout_of(replace(on_target(domain), disks=disks)), direct_io=True)
+    layout = replace(layout_of(replace(on_target(domain), disks=disks)), buffered_disks=())
     with_threads = source_xml(domain).replace(' io="native"', "")
     assert relocate_domain(with_threads, layout).count(' io="native"') == 2
 

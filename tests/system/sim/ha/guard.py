@@ -85,8 +85,7 @@ class _Host:
 class GuardModel:
     """Each check runs in a new `Guard`, so the model includes a restart between any two checks."""
 
-    def __init__(self, *, is_old: bool = False) -> None:
-        self._is_old = is_old
+    def __init__(self) -> None:
         self._check = lru_cache(maxsize=None)(_check)
 
     def checked(self, world: World) -> World:
@@ -94,23 +93,17 @@ class GuardModel:
         if world.guard is GuardMode.INACTIVE:
             return world
         node = world.node
-        instructions = node.instructions
-        if self._is_old:  # It ignores the lines that it does not know.
-            instructions = instructions._replace(shared=frozenset())
         host = self._check(
-            Node(0, None, instructions, node.status, node.has_watchdog),
+            Node(0, None, node.instructions, node.status, node.has_watchdog),
             world.guest,
             world.guard,
             is_open=world.watchdog != CLOSED,
             can_freeze=world.can_freeze,
             can_exit=world.can_exit,
         )
-        status = host.node.status
-        if self._is_old and status is not None:
-            status = status._replace(kills_shared=False)
         watchdog = WATCHDOG_TICKS if host.is_fed else world.watchdog
         return world._replace(
-            node=node._replace(status=status),
+            node=node._replace(status=host.node.status),
             guest=host.guest,
             watchdog=watchdog if host.is_open else CLOSED,
         )

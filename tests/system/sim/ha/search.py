@@ -60,12 +60,11 @@ class HaSearch(ModelCheck[World]):
         storage: Storage = Storage.REPLICAS,
         has_lost_storage: bool = False,
     ) -> None:
-        self._storage = storage
         self._is_shared = storage is not Storage.REPLICAS
         self._kinds = frozenset(kinds)
         self._log = log = Log(may_power_off=not has_watchdog, is_shared=self._is_shared)
         self._runner = asyncio.Runner()
-        self._guard = GuardModel(is_old=storage is Storage.SHARED_OLD_GUARD)
+        self._guard = GuardModel()
         self._daemon = DaemonModel(log, self._runner, self._delay)
         self._leader = LeaderModel(log, self._delay)
         first = log.states.first
@@ -107,8 +106,7 @@ class HaSearch(ModelCheck[World]):
         if vm.current_handover is not None:
             return vm.is_handed_over and world.guest is Guest.OFF
         blocker = arming_blocker(self._log.states[world.log], vm, WALL_CLOCK_MS)
-        can_arm = not blocker and self._storage is not Storage.SHARED_OLD_GUARD
-        can_arm = can_arm and self._log.has_target(world.log)
+        can_arm = not blocker and self._log.has_target(world.log)
         return world.guest is Guest.RUNNING and vm.is_armed == can_arm
 
     def _ticks(self, world: World) -> Iterator[Transition]:

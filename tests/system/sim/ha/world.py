@@ -47,7 +47,6 @@ class Storage(Enum):
 
     REPLICAS = "replicas"
     SHARED = "a shared pool"
-    SHARED_OLD_GUARD = "a shared pool and a guard that cannot kill"
 
 
 class Guest(IntEnum):

@@ -159,7 +159,7 @@ def node_record(number: int) -> NodeRecord:
 
 async def propose_command(process: Process, body: c.Body, random: Random) -> Outcome:
     """Propose a command from a node."""
-    age_ms, seen_age_ms = process.clocks.command_ages(process.machine.state, c.FEATURE_LEVEL)
+    age_ms, seen_age_ms = process.clocks.command_ages(process.machine.state)
     command = c.Command(
         level=c.FEATURE_LEVEL,
         at_ms=process.node_ctx.now_ms(),

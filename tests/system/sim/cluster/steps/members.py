@@ -9,7 +9,6 @@ from pathlib import Path
 
 from blixard.daemon.joining.rejoin import rejoin
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.members import REPLACEMENT_LEVEL
 from blixard.reconcile.deletion import entries
 from blixard.state.activities.vm_activities import activities
 from blixard.state.pools.disks import retained_disk, root_disk, volume_disk
@@ -45,7 +44,6 @@ def replace_host(actor: Actor) -> None:
 def lose_raft_log(actor: Actor) -> None:
     """The guests keep running, unless their lease ends."""
     world = actor.world
-    require(actor.state.level >= REPLACEMENT_LEVEL)
     with (
         victim(actor, "loses its Raft log", is_only_fault=True) as host,
         listed_in(world.exclusive, actor),
@@ -62,7 +60,6 @@ def lose_raft_log(actor: Actor) -> None:
 def lose_system_disk(actor: Actor) -> None:
     """The pools survive. The host is idle, because the staged files of its work would be lost."""
     world = actor.world
-    require(actor.state.level >= REPLACEMENT_LEVEL)
     actor.wait_for(lambda: not world.faulty and _idle_hosts(actor), 60)
     require(not world.faulty)
     host = world[actor.pick(_idle_hosts(actor))]

@@ -11,7 +11,6 @@ from pathlib import Path
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
-from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL
 from blixard.model.vm import VmState, WaitCondition
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.vm_activities import activities
@@ -98,7 +97,7 @@ def replace_pool_drive(actor: Actor) -> None:
 def _require_calm(actor: Actor) -> None:
     world = actor.world
     require(not (world.faulty or world.storage.full or world.storage.hung or world.recovering))
-    require(actor.state.level >= ROLLBACKS_LEVEL and not actor.state.restore_pause)
+    require(not actor.state.restore_pause)
 
 
 def _pool_layout(actor: Actor, node: str) -> Layout:
