@@ -9,7 +9,6 @@ from functools import partial
 from pathlib import Path
 
 import structlog
-from msgspec import UNSET, UnsetType
 
 from blixard import __version__
 from blixard.aiokit.blocking import in_thread
@@ -36,7 +35,6 @@ from blixard.reconcile.cluster.flush_report_loop import FlushReportLoop
 from blixard.security.audit.trail import AuditTrail
 from blixard.security.node_identity import NodeIdentity
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import is_too_old_to_serve
 
 _log = structlog.get_logger(__name__)
 
@@ -208,11 +206,7 @@ class Node:
         """Commit a command on behalf of this node."""
         state = self.machine.state
         level = state.level if state.cluster_id else c.FEATURE_LEVEL
-        age_ms: int | UnsetType
-        seen_age_ms: int | UnsetType
         age_ms, seen_age_ms = self.clocks.command_ages(state)
-        if is_too_old_to_serve(state) and state.cluster_id:
-            age_ms = seen_age_ms = UNSET  # The oldest release could not read these fields.
         command = c.Command(
             level=level,
             at_ms=self.clocks.now_ms(),

@@ -10,9 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.cluster import CLOCKS_DIFFER_MS
 from blixard.model.syntax.durations import roughly
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import is_too_old_to_serve
 
 TOLERANCE_MS = CLOCKS_DIFFER_MS
 """How far two clocks may differ and both count as right."""
@@ -179,8 +182,10 @@ class Clocks:
         times = self.acceptable_times_ms()
         return max(known_ms, int(age) - min(max(times) - min(times), SPREAD_MAX_MS))
 
-    def command_ages(self, state: ClusterState) -> tuple[int, int]:
+    def command_ages(self, state: ClusterState) -> tuple[int | UnsetType, int | UnsetType]:
         """Return `age_ms` and `seen_age_ms` for a command that was decided on `state`."""
+        if is_too_old_to_serve(state) and state.cluster_id:
+            return UNSET, UNSET  # The oldest release could not read these fields.
         return self.age_ms(state.age_ms), state.age_ms
 
     def _view(self) -> _View:

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from blixard.model.replicated.legacy_json import older_form
 from msgspec.structs import replace
 
 from blixard.model import requests as r
@@ -16,7 +17,6 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import BalanceMode, PlacementRules
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.legacy_json import older_form
 from blixard.model.requests import policies as g
 from blixard.services.migration.balancing import LoadEvaluator
 from blixard.services.validation.version_gate import check_levels
