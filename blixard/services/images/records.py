@@ -48,7 +48,7 @@ def image_record(
         tenant=_record_tenant(ctx, request),
         manifest=stored.manifest_digest or UNSET,
         source=stored.source or UNSET,
-        is_iso=(stored.is_iso and ctx.node_ctx.state.level >= c.INSTALLATION_LEVEL) or UNSET,
+        is_iso=stored.is_iso or UNSET,
     )
 
 
@@ -130,10 +130,8 @@ def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None 
         if same and not is_newly_recognized and set(record.holders) <= set(old.holders):
             return Decision(body=None)
     encoded = b"" if memo is None else msgspec.msgpack.encode(memo)
-    owner: str | UnsetType = UNSET
-    if state.level >= c.TENANTS_LEVEL:
-        owner = record.owner if old is None else old.owner
-        record = replace(record, tenant=record.owner)
+    owner = record.owner if old is None else old.owner
+    record = replace(record, tenant=record.owner)
     return Decision(body=c.PutImage(image=record, owner=owner), memo=encoded)
 
 

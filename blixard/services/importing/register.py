@@ -128,7 +128,7 @@ class VmRegistration:
         )
 
     def _with_interface_names(self, state: ClusterState, vm: VmRecord) -> VmRecord:
-        layout = self._machine and interface_names.layout_for(self._machine, vm.spec, state.level)
+        layout = self._machine and interface_names.layout_for(self._machine, vm.spec)
         return replace(vm, layout=layout) if layout else vm
 
     def _check_names_free(self, state: ClusterState) -> None:

@@ -70,18 +70,16 @@ def test_the_identifier_changes_nothing_else_in_a_network_config() -> None:
 async def test_only_a_second_machine_gets_the_identifier(node: InProcessNode) -> None:
     spec = VmSpec(nics=(NicSpec("lan", "52:54:00:00:00:01"),))
     other = VmSpec(nics=(NicSpec("lan", "52:54:00:00:00:02"),))
-    level = node.state.level
     for copy in (
-        identity.for_restore(spec, None, level, keep_identity=False),
-        identity.for_restore(spec, other, level, keep_identity=False),
+        identity.for_restore(spec, None, keep_identity=False),
+        identity.for_restore(spec, other, keep_identity=False),
         identity.for_archive(node.state, spec),
     ):
         assert copy.dhcp_identifier is DhcpIdentifier.MAC
     for same in (
-        identity.for_restore(spec, None, level, keep_identity=True),
-        identity.for_restore(spec, spec, level, keep_identity=True),
-        identity.for_copy(spec, 22),
-        identity.for_copy(replace(spec, os=GuestOs.WINDOWS_11), level),
+        identity.for_restore(spec, None, keep_identity=True),
+        identity.for_restore(spec, spec, keep_identity=True),
+        identity.for_copy(replace(spec, os=GuestOs.WINDOWS_11)),
     ):
         assert same.dhcp_identifier is DhcpIdentifier.AUTO
 
