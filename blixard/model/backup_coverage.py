@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-BACKUP_COVERAGE_LEVEL = 21
-"""Feature level from which the state stores each VM's latest backups, and when drills began."""
-
 
 class RecentBackup(Value, frozen=True):
     """A backup that this cluster began at `at_ms`, completed, and has not deleted."""

@@ -7,9 +7,6 @@ from itertools import accumulate
 
 from blixard.model.base import Value
 
-DATA_VERSIONS_LEVEL = 22
-"""Feature level from which every new backup has a version."""
-
 
 class DataVersion(Value, frozen=True, order=True):
     """The position in a cluster's history at which data was captured.
@@ -22,7 +19,7 @@ class DataVersion(Value, frozen=True, order=True):
 
 
 UNVERSIONED = DataVersion()
-"""Stands for data from before DATA_VERSIONS_LEVEL, which is older than all data with a version."""
+"""Stands for data from before level 22, which is older than all data with a version."""
 
 
 class HistoryGap(Value, frozen=True):

@@ -7,8 +7,6 @@ from enum import StrEnum
 from blixard.model.base import Value
 
 RETENTION_SECONDS_MAX = 365 * 86_400
-RETAINED_SNAPSHOTS_LEVEL = 21
-"""From this level on, a deleted VM with volumes keeps the snapshots that include no volume."""
 
 
 class DeletedVmState(StrEnum):

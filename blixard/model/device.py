@@ -8,10 +8,6 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
-DEVICES_LEVEL = 21
-"""From this feature level on, nodes report their devices, and VMs can ask for device classes."""
-GRAPHICS_CARDS_LEVEL = 22
-"""From this feature level on, nodes report `HostDevice.gpu`."""
 DEVICES_PER_VM_MAX = 8
 ALL_TENANTS = "*"
 

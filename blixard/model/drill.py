@@ -13,10 +13,6 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
-DRILLS_LEVEL = 20
-"""Feature level from which the state stores restore drills and their results."""
-DRILL_CHECKS_LEVEL = 21
-"""Feature level from which a drill's result records the checks that the backup has passed."""
 PASSED_CHECKS_MAX = 16
 DEFAULT_TIMEOUT_SECONDS = 300
 TIMEOUT_SECONDS_MAX = 6 * 3600
@@ -69,7 +65,7 @@ class DrillOrigin(Value, frozen=True):
     that name and with those labels, because both VMs hold the same data. `volumes` maps the name of
     each temporary volume to its original name, from which the guest's disk serial is derived.
     `macs` maps the MAC address of each interface to the original address, which the guest sees. It
-    is UNSET before GUEST_NETWORK_LEVEL.
+    is UNSET before level 23.
     """
 
     operation: str

@@ -19,8 +19,6 @@ SHUTDOWN_LEASES = 10
 """For how many lease durations armed guests may run after their host announces a shutdown."""
 HOST_SHUTDOWN_SECONDS_MAX = 1500
 """The most time that guests can get to shut down: systemd cuts the power after 30 minutes."""
-POWER_CYCLE_LEVEL = 21
-"""The feature level that records the wait after an outage, and orders starts across nodes."""
 
 
 class HaMode(StrEnum):

@@ -70,4 +70,4 @@ NEWEST_REVISION = TUNED_REVISION
 """The hardware revision of a new VM."""
 
 FIELDS = ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers")
-"""The fields of VmSpec that were added in feature level 11 (HARDWARE_LEVEL)."""
+"""The fields of VmSpec that were added in feature level 11."""

@@ -6,13 +6,6 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
-NIC_MODELS_LEVEL = 19
-"""The feature level from which nodes report `HostOffer.missing_nic_models`."""
-RUNNING_HARDWARE_LEVEL = 21
-"""The feature level from which nodes report `HostOffer.vhost_features` and `VmReport.cpu`."""
-HOST_UUID_LEVEL = 23
-"""The feature level from which nodes report `HostOffer.host_uuid`."""
-
 
 class HostCpu(Value, frozen=True):
     """The CPU that a node can provide to guests, in libvirt's terms.
@@ -52,10 +45,10 @@ class HostOffer(Value, frozen=True):
     """The CPU and the versioned QEMU machine types (`machines`) that a host offers to guests.
 
     `cpu_models` are the named models for which the host has every feature, sorted. The field is
-    UNSET before CPU_MODELS_LEVEL.
+    UNSET before level 19.
     `missing_nic_models` are the values of `NicModel` that the host's QEMU was built without.
     `vhost_features` is the bit mask of the virtio features that the kernel's vhost-net supports;
-    UNSET if the node does not use vhost-net, or before RUNNING_HARDWARE_LEVEL.
+    UNSET if the node does not use vhost-net, or before level 21.
     `host_uuid` is the UUID by which libvirt tells the hosts of a live migration apart.
     """
 

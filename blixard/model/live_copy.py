@@ -6,8 +6,6 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
-LIVE_COPY_LEVEL = 21
-
 
 class LiveCopyKind(StrEnum):
     """What a live copy reads: a backup, or the disks on another hypervisor."""

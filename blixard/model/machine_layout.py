@@ -19,9 +19,6 @@ from msgspec.structs import replace
 from blixard.model.base import Value
 from blixard.model.vm import NicSpec
 
-LAYOUT_LEVEL = 22
-"""Feature level from which a VM's record has its machine layout."""
-
 VIDEO_KEY = "video"
 VIDEO_SLOT = 0x18
 """The video card's slot on the root bus, if the root ports begin at slot 1.

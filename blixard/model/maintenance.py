@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-MAINTENANCE_LOCK_LEVEL = 22
-"""Feature level from which the cluster has a maintenance lock."""
 ROLLING_DRAIN_REASON = "rolling migration"
 """The drain reason by which the role rolling_migration recognizes its unfinished hosts."""
 

@@ -12,8 +12,6 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
-GATEWAY_LEVEL = 21
-"""The feature level from which a VXLAN network can have a gateway."""
 GATEWAY_FIELDS = ("gateway", "gateway_allow", "gateway_deny")
 """These fields are UNSET while they are empty, so that older nodes can read the definition."""
 PRIVATE_SUBNETS = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10")

@@ -10,8 +10,6 @@ from blixard.model.base import Value
 from blixard.model.problem import Problem, Severity
 
 TARGETS_MAX = 16
-WEBHOOK_FORMATS_LEVEL = 21
-"""Feature level that adds `NotificationTargetSpec.format`."""
 
 
 class TargetType(StrEnum):

@@ -9,12 +9,6 @@ from msgspec import UNSET, UnsetType
 from blixard.model.base import Value
 from blixard.model.schedule import Retention
 
-OFFSITE_LEVEL = 20
-"""Feature level from which the state stores off-site copies."""
-OFFSITE_OPERATIONS_LEVEL = 21
-"""Feature level from which each run is an operation, and a result can cover two runs."""
-OFFSITE_AUTHOR_LEVEL = 22
-"""Feature level from which a copy records who last changed it."""
 OFFSITE_COPIES_MAX = 100
 EVERY_SECONDS_DEFAULT = 3600
 LOCK_DAYS_MAX = 3650

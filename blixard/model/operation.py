@@ -227,12 +227,12 @@ class OperationRecord(Value, frozen=True):
     stale, even if a retry has since returned the operation to the same state. In the optional
     fields, UNSET stands for false, zero or empty.
 
-    From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
+    From feature level 13 on, `sent_at_ms` is when the source last began to send.
     `overdue` describes a missed deadline. The leader sets this field instead of ending the
     migration if the guest may already have left the source.
 
-    From DATA_PATH_LEVEL on, `data_path` is the data path of the latest attempt. From
-    ONTO_REPLICA_LEVEL on, `replica` is set if the target has a replica of the VM.
+    From level 17 on, `data_path` is the data path of the latest attempt. From
+    level 17 on, `replica` is set if the target has a replica of the VM.
     """
 
     id: str

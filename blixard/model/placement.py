@@ -101,10 +101,6 @@ class RoomRecord(Value, frozen=True):
     replica_disk: tuple[int, int] | UnsetType = UNSET
 
 
-ADMITTED_VMS_LEVEL = 22
-"""From this level on, a cordon can admit VMs."""
-
-
 class CordonRecord(Value, frozen=True):
     """A cordon: the node accepts no new VMs and starts none.
 

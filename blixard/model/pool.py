@@ -17,8 +17,6 @@ from blixard.model.replicated.secret import Sealed
 DEFAULT_POOL = "default"
 ANY_TENANT = "*"
 CEPH_OPTIONS = ("ceph_data_pool", "ceph_namespace", "ceph_secure")
-CEPH_OPTIONS_LEVEL = 21
-"""Feature level that adds the fields of `PoolSpec` in `CEPH_OPTIONS`."""
 LEGACY_HUNG_TEXT = "does not respond"
 """Marks a hung mount in a `PoolReport` without `is_hung`. Older nodes depend on this wording."""
 
@@ -156,9 +154,9 @@ class PoolReport(Value, frozen=True):
 
     `token` names a marker file that the node has created in the pool; '' until the node has done
     so. Other nodes look for this token file to verify that they see the same file system. `problem`
-    says why the node cannot use the pool now. `fencing` is set from POOL_FENCING_LEVEL on, and
-    keeps its last value while there is a problem. From RESET_FACTS_LEVEL on, `is_hung` says whether
-    the problem of a directory pool is a mount that blocks. From EMPTY_POOLS_LEVEL on, `is_empty` is
+    says why the node cannot use the pool now. `fencing` is set from level 19 on, and
+    keeps its last value while there is a problem. From level 21 on, `is_hung` says whether
+    the problem of a directory pool is a mount that blocks. From level 23 on, `is_empty` is
     True if the pool's path is mounted and lacks the node's token file.
 
     In an RBD pool, `token` identifies the Ceph cluster and its pool, and `warning` says why a pool

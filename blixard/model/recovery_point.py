@@ -15,8 +15,6 @@ from msgspec import UNSET, UnsetType
 from blixard.model.base import Value
 from blixard.model.data_version import UNVERSIONED, DataVersion, DatedVersion, consistent_times
 
-RECOVERY_POINTS_LEVEL = 21
-"""Feature level from which every node can list recovery points."""
 SEARCH_SECONDS = 5
 """How long a list of recovery points waits for the backup stores by default."""
 SEARCH_SECONDS_MAX = 3600

@@ -9,10 +9,6 @@ from __future__ import annotations
 from blixard.model.base import Value
 from blixard.model.data_version import UNVERSIONED, DataVersion
 
-RESTORE_PAUSE_LEVEL = 21
-"""Feature level from which the cluster can be paused after a state restore."""
-INCARNATIONS_LEVEL = 22
-"""Feature level from which a command in the log can start a new incarnation of the cluster."""
 NOT_EXAMINED = "the node has not examined the VM since the state restore"
 """The status message of a VM whose recorded state may be out of date."""
 
@@ -86,5 +82,5 @@ class DeclareLost(Value, frozen=True, tag="declare_lost"):
 
 
 def is_legacy_unexamined(message: str, node: str) -> bool:
-    """Return `VmStatus.unexamined` for a status message from before REPORT_CAUSES_LEVEL."""
+    """Return `VmStatus.unexamined` for a status message from before level 22."""
     return NOT_EXAMINED in message or f"is not available on node {node}" in message

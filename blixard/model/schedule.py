@@ -11,8 +11,6 @@ from blixard.model.base import Value
 from blixard.model.drill import DrillSchedule
 from blixard.model.replicated.records import VmRecord
 
-SCHEDULES_LEVEL = 12
-"""Feature level from which the state stores backup schedules and their last runs."""
 SCHEDULES_MAX = 100
 """Maximum number of schedules per tenant. The same limit applies to cluster-wide schedules."""
 NAMED_VMS_MAX = 1000
@@ -73,7 +71,7 @@ class ScheduleRecord(Value, frozen=True):
     encoded form; each backup is authorized as that principal. `uuid` distinguishes the schedule
     from a deleted one of the same name, and is UNSET if the schedule was created before feature
     level 13. `drills_since_ms` is when the drills were turned on or got their interval; UNSET if
-    that was before BACKUP_COVERAGE_LEVEL.
+    that was before level 21.
     """
 
     spec: BackupScheduleSpec

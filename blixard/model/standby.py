@@ -15,10 +15,6 @@ from msgspec.structs import replace
 from blixard.model.base import Value
 from blixard.model.verification import Verification
 
-PROTECT_LEVEL = 12
-"""Feature level from which VMs can have replicas on other nodes."""
-REPLICA_BATCH_LEVEL = 22
-"""Feature level from which one command can report the replicas of several VMs."""
 COPIES_MAX = 3
 EVERY_SECONDS = 60
 EVERY_SECONDS_MAX = 86_400
@@ -39,7 +35,7 @@ class ReplicaFault(StrEnum):
 
 
 def legacy_fault(error: str) -> ReplicaFault:
-    """Return the kind of an error from before REPORT_CAUSES_LEVEL, which has only its prefix."""
+    """Return the kind of an error from before level 22, which has only its prefix."""
     if error.startswith(DAMAGED):
         return ReplicaFault.DAMAGED
     return ReplicaFault.FULL if error.startswith(FULL) else ReplicaFault.OTHER
@@ -111,9 +107,9 @@ class StandbyRecord(Value, frozen=True):
     :param error: why the last update failed, or what went wrong with its file system freeze.
     :param remaining_bytes: the data that a long transfer in progress has yet to process.
     :param full_read_reason: why a failover would read the whole replica before the start. Both
-        fields are always UNSET before BACKGROUND_VERIFICATION_LEVEL.
+        fields are always UNSET before level 19.
     :param pool: the local pool that holds the replica; UNSET for the data directory.
-    :param fault: the kind of `error`; always UNSET before REPORT_CAUSES_LEVEL. Read `known_fault`.
+    :param fault: the kind of `error`; always UNSET before level 22. Read `known_fault`.
     """
 
     node: str

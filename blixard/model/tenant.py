@@ -11,8 +11,6 @@ DEFAULT = "default"
 """The tenant of every resource that specifies no other."""
 SHARED = "shared"
 """The tenant whose images all tenants may use. It owns only images."""
-OWNERSHIP_LEVEL = 22
-"""Feature level of ApplyVm's selector, of transfers of backups, and of extra limits in quotas."""
 
 
 def named(stored: str | UnsetType) -> str:

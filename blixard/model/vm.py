@@ -64,9 +64,6 @@ class DesiredState(StrEnum):
     RESTARTED = "restarted"  # running after a new start; the only state that is not idempotent
 
 
-CLOUD_INIT_WAIT_LEVEL = 22
-
-
 class WaitCondition(StrEnum):
     """What WaitVm can wait for."""
 
@@ -134,9 +131,6 @@ USER_NETWORK = "user"
 NAT_NETWORK = "nat"
 """A node-local network: guests and the host reach each other, and guests have outbound access."""
 BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
-STATIC_ADDRESSES_LEVEL = 22
-GUEST_NETWORK_LEVEL = 23
-"""Feature level that adds DHCP identifiers, on-link gateways and removing a network-config."""
 
 
 class NicSpec(Value, frozen=True):

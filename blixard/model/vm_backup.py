@@ -70,7 +70,7 @@ class VmBackup(Value, frozen=True):
     released: bool | UnsetType = UNSET
     """Set only in lists: the backup's object lock is no longer extended."""
     version: DataVersion | UnsetType = UNSET
-    """UNSET for a backup from before DATA_VERSIONS_LEVEL."""
+    """UNSET for a backup from before level 22."""
 
     @property
     def dated_version(self) -> DatedVersion:

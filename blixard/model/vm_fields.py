@@ -15,7 +15,7 @@ from msgspec.structs import astuple
 
 from blixard.model import io_limits
 from blixard.model.base import Value
-from blixard.model.device import DEVICES_LEVEL, DEVICES_PER_VM_MAX
+from blixard.model.device import DEVICES_PER_VM_MAX
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
 from blixard.model.hardware import (
     NEWEST_REVISION,
@@ -28,33 +28,9 @@ from blixard.model.hardware import (
 )
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.levels import (
-    CPU_MODELS_LEVEL,
-    DELETION_PROTECTION_LEVEL,
-    DNS_SERVERS_LEVEL,
-    GUEST_IDENTITY_LEVEL,
-    HARDWARE_REVISION_LEVEL,
-    INSTALLATION_LEVEL,
-    OPTIONAL_SEED_LEVEL,
-    POOLS_LEVEL,
-    RATE_LIMITS_LEVEL,
-    SECURITY_GROUPS_LEVEL,
-    STREAMING_LEVEL,
-    VIDEO_LEVEL,
-    VOLUME_BUS_LEVEL,
-)
 from blixard.model.security_group import GROUPS_PER_VM_MAX
-from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
-from blixard.model.vm import (
-    GUEST_NETWORK_LEVEL,
-    STATIC_ADDRESSES_LEVEL,
-    Autostart,
-    CloudInitSeed,
-    DhcpIdentifier,
-    Firmware,
-    Graphics,
-    VmSpec,
-)
+from blixard.model.standby import COPIES_MAX
+from blixard.model.vm import Autostart, CloudInitSeed, DhcpIdentifier, Firmware, Graphics, VmSpec
 
 VCPUS_MAX = 255
 """Maximum number of vCPUs. For more, libvirt 9.0 requires the guest to have an IOMMU."""
@@ -128,9 +104,6 @@ class Field(Value, frozen=True):
     `change` is when a change normally takes effect, as the documentation states it;
     :func:`change_of` also covers the exceptions.
     `redefines` marks a field that is part of the domain definition but can change live.
-    `since_level` is the feature level that added the field. Below that level, the cluster refuses
-    every value but the default. `changes_from_level` is for a field that became changeable later.
-    When a log entry below either level is applied, the field counts as immutable.
     """
 
     name: str
@@ -146,8 +119,6 @@ class Field(Value, frozen=True):
     required: bool = False
     secret: bool = False
     redefines: bool = False
-    changes_from_level: int = 1
-    since_level: int = 1
     group: Group = Group.HARDWARE
     kind: Kind = Kind.PLAIN
     pattern: str = ""
@@ -332,7 +303,6 @@ FIELDS: tuple[Field, ...] = (
         default_text="one interface on network 'user'",
         maximum=8,
         redefines=True,
-        changes_from_level=2,
         group=Group.NETWORK,
         takes_effect=(
             "immediately, but [static addresses](networks.md#static-addresses) at the next start"
@@ -363,7 +333,6 @@ FIELDS: tuple[Field, ...] = (
         maximum=512 * 1024,
         secret=True,
         redefines=True,
-        changes_from_level=8,
         group=Group.FIRST_BOOT,
         kind=Kind.DOCUMENT,
         module_notes=(
@@ -390,7 +359,6 @@ FIELDS: tuple[Field, ...] = (
         ),
         example="version: 2\nethernets: {}\n",
         change=Change.NEVER,
-        changes_from_level=GUEST_NETWORK_LEVEL,
         takes_effect=(
             "cannot be changed, but can be [replaced with static "
             "addresses](networks.md#change-an-address)"
@@ -517,7 +485,6 @@ FIELDS: tuple[Field, ...] = (
         example="always",
         change=Change.LIVE,
         default=Autostart.PREVIOUS,
-        since_level=9,
         group=Group.START,
         version_added="0.7.0",
         takes_effect="at the host's next boot",
@@ -539,7 +506,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default=0,
         maximum=1000,
-        since_level=9,
         group=Group.START,
         version_added="0.7.0",
         takes_effect="at the host's next boot",
@@ -556,7 +522,6 @@ FIELDS: tuple[Field, ...] = (
         unit="seconds",
         default=0,
         maximum=3600,
-        since_level=9,
         group=Group.START,
         kind=Kind.SECONDS,
         option="autostart_delay",
@@ -577,7 +542,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default_text="any node",
         maximum=16,
-        since_level=10,
         group=Group.PLACEMENT,
         takes_effect=(
             "at the next placement decision. Changing it [does not migrate the VM](placement.md)"
@@ -595,7 +559,6 @@ FIELDS: tuple[Field, ...] = (
         example="windows-11",
         change=Change.LIVE,
         default=GuestOs.OTHER,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
         takes_effect="immediately, but it selects hardware only for a new VM",
@@ -618,7 +581,6 @@ FIELDS: tuple[Field, ...] = (
         example="sata",
         change=Change.REBOOT,
         default=DiskBus.VIRTIO,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
         module_notes="O(os) can select another default.",
@@ -632,7 +594,6 @@ FIELDS: tuple[Field, ...] = (
         example="e1000e",
         change=Change.REBOOT,
         default=NicModel.VIRTIO,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
         module_notes="O(os) can select another default.",
@@ -645,7 +606,6 @@ FIELDS: tuple[Field, ...] = (
         example="local",
         change=Change.REBOOT,
         default=GuestClock.UTC,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
         module_notes="O(os) can select another default.",
@@ -657,7 +617,6 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
         module_notes=(
@@ -678,7 +637,6 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
         label="Secure boot",
@@ -690,7 +648,6 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        since_level=11,
         group=Group.HARDWARE,
         version_added="0.9.0",
     ),
@@ -707,7 +664,6 @@ FIELDS: tuple[Field, ...] = (
         default="",
         maximum=160,
         redefines=True,
-        since_level=11,
         group=Group.HARDWARE,
         kind=Kind.IMAGE,
         version_added="0.9.0",
@@ -725,7 +681,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default_text="no replicas",
         maximum=COPIES_MAX,
-        since_level=PROTECT_LEVEL,
         group=Group.REPLICATION,
     ),
     Field(
@@ -738,7 +693,6 @@ FIELDS: tuple[Field, ...] = (
         example="auto",
         change=Change.LIVE,
         default=Quiesce.NEVER,
-        since_level=13,
         group=Group.REPLICATION,
         version_added="0.11.0",
         module_notes="V(auto) backs off after a slow or failed freeze.",
@@ -753,7 +707,6 @@ FIELDS: tuple[Field, ...] = (
         example="never",
         change=Change.LIVE,
         default=Quiesce.AUTO,
-        since_level=13,
         group=Group.REPLICATION,
         version_added="0.11.0",
     ),
@@ -770,7 +723,6 @@ FIELDS: tuple[Field, ...] = (
         example="restart",
         change=Change.LIVE,
         default=HaMode.NONE,
-        since_level=15,
         group=Group.HA,
         version_added="0.12.0",
         module_notes=(
@@ -791,7 +743,6 @@ FIELDS: tuple[Field, ...] = (
         unit="seconds",
         default_text="two replication intervals plus 30 seconds",
         maximum=MAX_LOSS_SECONDS_MAX,
-        since_level=15,
         group=Group.HA,
         kind=Kind.DURATION,
         option="max_loss",
@@ -810,7 +761,6 @@ FIELDS: tuple[Field, ...] = (
         example="restart",
         change=Change.LIVE,
         default=OnCrash.STOP,
-        since_level=15,
         group=Group.HA,
         version_added="0.12.0",
         module_notes=(
@@ -830,7 +780,6 @@ FIELDS: tuple[Field, ...] = (
         example="enabled",
         change=Change.LIVE,
         default=ImageStreaming.INHERIT,
-        since_level=STREAMING_LEVEL,
         group=Group.STORAGE,
         version_added="0.12.0",
         module_notes=(
@@ -856,7 +805,6 @@ FIELDS: tuple[Field, ...] = (
         default=0,
         maximum=io_limits.DISK_MIB_PER_SECOND_MAX,
         redefines=True,
-        since_level=RATE_LIMITS_LEVEL,
         group=Group.IO_LIMITS,
         kind=Kind.BYTE_RATE,
         option="disk_rate_limit",
@@ -877,7 +825,6 @@ FIELDS: tuple[Field, ...] = (
         default=0,
         maximum=io_limits.DISK_IOPS_MAX,
         redefines=True,
-        since_level=RATE_LIMITS_LEVEL,
         group=Group.IO_LIMITS,
         option="disk_iops_limit",
         version_added="0.13.0",
@@ -897,7 +844,6 @@ FIELDS: tuple[Field, ...] = (
         default=0,
         maximum=io_limits.NETWORK_MBIT_PER_SECOND_MAX,
         redefines=True,
-        since_level=RATE_LIMITS_LEVEL,
         group=Group.IO_LIMITS,
         kind=Kind.BIT_RATE,
         option="network_rate_limit",
@@ -916,7 +862,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default_text="the node's data directory",
         maximum=63,
-        since_level=POOLS_LEVEL,
         group=Group.STORAGE,
         kind=Kind.POOL,
         version_added="0.13.0",
@@ -933,7 +878,6 @@ FIELDS: tuple[Field, ...] = (
         example="[web, ssh]",
         change=Change.LIVE,
         maximum=GROUPS_PER_VM_MAX,
-        since_level=SECURITY_GROUPS_LEVEL,
         group=Group.NETWORK,
         kind=Kind.SECURITY_GROUP,
         flag="security-group",
@@ -959,7 +903,6 @@ FIELDS: tuple[Field, ...] = (
             "Otherwise they cannot be changed"
         ),
         maximum=3,
-        since_level=DNS_SERVERS_LEVEL,
         group=Group.FIRST_BOOT,
         kind=Kind.IP_ADDRESS,
         flag="dns-server",
@@ -977,7 +920,6 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        since_level=GUEST_IDENTITY_LEVEL,
         group=Group.HARDWARE,
         version_added="0.14.0",
         module_notes="O(os) can select another default.",
@@ -994,7 +936,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.REBOOT,
         default="",
         maximum=36,
-        since_level=GUEST_IDENTITY_LEVEL,
         group=Group.HARDWARE,
         version_added="0.14.0",
         pattern="[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}",
@@ -1008,7 +949,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.REBOOT,
         default="",
         maximum=255,
-        since_level=GUEST_IDENTITY_LEVEL,
         group=Group.HARDWARE,
         version_added="0.14.0",
         pattern="[ -~]+",
@@ -1025,7 +965,6 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.REBOOT,
         default=False,
-        since_level=GUEST_IDENTITY_LEVEL,
         group=Group.HARDWARE,
         version_added="0.14.0",
         label="Add 2023 certificates",
@@ -1037,7 +976,6 @@ FIELDS: tuple[Field, ...] = (
         example="true",
         change=Change.LIVE,
         default=False,
-        since_level=DELETION_PROTECTION_LEVEL,
         group=Group.IDENTITY,
         version_added="0.14.0",
         module_notes="To delete a protected VM, set V(false) in an earlier task.",
@@ -1055,7 +993,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.REBOOT,
         default_text="disk, then cdrom",
         maximum=len(BootDevice),
-        since_level=INSTALLATION_LEVEL,
         group=Group.HARDWARE,
         kind=Kind.BOOT_DEVICE,
         version_added="0.14.0",
@@ -1072,7 +1009,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.REBOOT,
         default="",
         maximum=63,
-        since_level=CPU_MODELS_LEVEL,
         group=Group.CPU_AND_MEMORY,
         pattern="[A-Za-z0-9][A-Za-z0-9_.-]*",
         version_added="0.14.0",
@@ -1090,7 +1026,6 @@ FIELDS: tuple[Field, ...] = (
         change=Change.REBOOT,
         default_text="the newest revision",
         maximum=NEWEST_REVISION,
-        since_level=HARDWARE_REVISION_LEVEL,
         group=Group.HARDWARE,
         version_added="0.16.0",
     ),
@@ -1104,7 +1039,6 @@ FIELDS: tuple[Field, ...] = (
         example="[gpu]",
         change=Change.REBOOT,
         maximum=DEVICES_PER_VM_MAX,
-        since_level=DEVICES_LEVEL,
         group=Group.HARDWARE,
         kind=Kind.DEVICE_CLASS,
         flag="device",
@@ -1125,7 +1059,6 @@ FIELDS: tuple[Field, ...] = (
         example="none",
         change=Change.REBOOT,
         default=Video.VGA,
-        since_level=VIDEO_LEVEL,
         group=Group.HARDWARE,
         version_added="0.18.0",
         module_notes="O(graphics=vnc) requires a video card.",
@@ -1145,7 +1078,6 @@ FIELDS: tuple[Field, ...] = (
         example="auto",
         change=Change.REBOOT,
         default=CloudInitSeed.ALWAYS,
-        since_level=OPTIONAL_SEED_LEVEL,
         group=Group.HARDWARE,
         version_added="0.18.0",
         label="cloud-init seed",
@@ -1162,7 +1094,6 @@ FIELDS: tuple[Field, ...] = (
         example="mac",
         change=Change.NEVER,
         default=DhcpIdentifier.AUTO,
-        since_level=GUEST_NETWORK_LEVEL,
         group=Group.FIRST_BOOT,
         version_added="0.19.0",
     ),
@@ -1183,21 +1114,6 @@ SETTINGS = tuple(
 """The scalars and lists of names. Their CLI and Ansible options are derived from their rows."""
 CITED_BY_NAME = tuple(field for field in SETTINGS if "_" in field.name or field.name == "vcpus")
 """The settings whose name is no ordinary word, so that help texts can show the option instead."""
-
-
-def required_levels(spec: VmSpec) -> list[tuple[str, int]]:
-    """Return (field path, feature level) for each field in use that older nodes do not know."""
-    used = differing(_EMPTY_SPEC, spec)
-    levels = [(f"spec.{field.name}", field.since_level) for field in used if field.since_level > 1]
-    for position, disk in enumerate(spec.disks):
-        if disk.bus:
-            levels.append((f"spec.disks[{position}].bus", VOLUME_BUS_LEVEL))
-    for position, nic in enumerate(spec.nics):
-        if nic.static_addresses:
-            levels.append((f"spec.nics[{position}].static_addresses", STATIC_ADDRESSES_LEVEL))
-        if nic.gateways and nic.on_link_gateways:
-            levels.append((f"spec.nics[{position}].gateways", GUEST_NETWORK_LEVEL))
-    return levels
 
 
 def differing(old: VmSpec, new: VmSpec) -> list[Field]:

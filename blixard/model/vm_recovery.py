@@ -1,7 +1,7 @@
 """Types for failover ("recovery") to a replica, and for the old disks left on the former node.
 
 A run permit is the exclusive right of one node to run a VM. The permit's epoch increases each time
-the permit moves to another node. INTEGRITY_LEVEL is feature level 13.
+the permit moves to another node. level 13 is feature level 13.
 """
 
 from __future__ import annotations
@@ -14,19 +14,6 @@ from blixard.model.base import Value
 from blixard.model.image import ImageFormat
 from blixard.model.tenant import named
 from blixard.model.verification import VerificationRecord
-
-RECOVERY_LEVEL = 12
-"""Feature level that adds failover and the records of old disks."""
-FAILOVER_CLEANUP_LEVEL = 19
-"""Feature level from which a failover records detached volumes, and can finish a deletion."""
-SHARED_SPLIT_BRAIN_LEVEL = 22
-"""Feature level from which a split brain stays listed although it has left no files."""
-OLD_DISK_RETURN_LEVEL = 21
-"""Feature level from which a VM can return to an old disk."""
-REBUILD_LEVEL = 22
-"""Feature level from which a VM can be rebuilt from another image."""
-RETAINED_DAMAGE_LEVEL = 21
-"""Feature level from which a deleted VM keeps all that is known about damage to its disks."""
 
 
 class RecoveryRecord(Value, frozen=True):
@@ -126,11 +113,11 @@ class OldDiskRecord(Value, frozen=True):
     The node sets the disk files aside by moving them to a separate directory. `paths` lists their
     new locations, and is empty until then. While `paths` is empty, the node may still have the VM's
     domain, and even a running guest. `split_brain_at_ms` is when the node reported that this guest
-    was still running; UNSET if there was no such report (always UNSET before INTEGRITY_LEVEL).
+    was still running; UNSET if there was no such report (always UNSET before level 13).
     `handed_over` is True if the node had ended the guest before the failover; otherwise UNSET.
 
     `data_lost` is True if the deletion may remove the VM's best copy; otherwise UNSET. That field
-    and `origin` are always UNSET before OLD_DISK_RETURN_LEVEL.
+    and `origin` are always UNSET before level 21.
 
     `has_no_files` is True if the record stays only to report a split brain on shared disks.
     """
@@ -212,13 +199,13 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
 
     `host_is_off` is an operator's confirmation that the VM's host is fenced. Without that
     confirmation, the VM's node must have reported that the disks are lost and that no guest runs on
-    them. `forced` overrides the VM's placement constraints and, from INTEGRITY_LEVEL on, a cordon
+    them. `forced` overrides the VM's placement constraints and, from level 13 on, a cordon
     of `node`.
 
     `stays_off` is True if the guest had shut itself down. The VM is then not started, although its
-    desired state is running. Otherwise, `stays_off` is UNSET (always UNSET before INTEGRITY_LEVEL).
+    desired state is running. Otherwise, `stays_off` is UNSET (always UNSET before level 13).
 
-    `expired_renewal` is set for an automatic failover, from HA_LEVEL on. The lease of the VM's node
+    `expired_renewal` is set for an automatic failover, from level 15 on. The lease of the VM's node
     has then expired, which means that the node is fenced, so `host_is_off` is not needed. The value
     is the sequence number of the lease's last renewal.
 
@@ -263,7 +250,7 @@ class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
 
     `epoch` is the epoch of the promoting node's run permit, and `copy_at_ms` is the time of the
     replica's checkpoint. `unverified_bytes` is set if the node verifies that much data afterwards
-    (from BACKGROUND_VERIFICATION_LEVEL on).
+    (from level 19 on).
     """
 
     uuid: str

@@ -12,8 +12,6 @@ from blixard.model.tenant import named
 
 MIB = 1024 * 1024
 SIZE_MIB_MAX = 64 * 1024 * 1024
-VOLUME_MOVES_LEVEL = 23
-"""Feature level from which a detached volume can move to another node."""
 
 
 class VolumeState(StrEnum):
@@ -67,7 +65,7 @@ class Volume(Value, frozen=True):
 class VolumeReport(Value, frozen=True):
     """The observed state of a volume's file. `size_mib` is 0 until the file has been seen.
 
-    `lost` is True if the file has existed and is missing (always UNSET before LOST_DISKS_LEVEL).
+    `lost` is True if the file has existed and is missing (always UNSET before level 21).
     """
 
     state: VolumeState = VolumeState.CREATING
@@ -90,7 +88,7 @@ class VolumeRecord(Value, frozen=True):
     `pool` is the requested storage pool, and `file_location` is where the file is. Both are UNSET
     for the data directory. `deletion_protection` is True or UNSET.
 
-    From VOLUME_MOVES_LEVEL on, `blank_in` is the cluster's incarnation in which the volume was
+    From level 23 on, `blank_in` is the cluster's incarnation in which the volume was
     created empty, until a VM attaches the volume. `left_on` are the nodes that may have an obsolete
     or unfinished copy of the file.
     """

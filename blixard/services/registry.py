@@ -15,7 +15,6 @@ from blixard.services.backup import rpcs as backup
 from blixard.services.backup.drill import DrillService
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
-from blixard.services.base.call import Call
 from blixard.services.base.rpc import BoundHandler, Handler, Rpc
 from blixard.services.capacity_warnings import with_capacity_warnings
 from blixard.services.cluster import rpcs as cluster
@@ -45,13 +44,11 @@ from blixard.services.trash import rpcs as trash
 from blixard.services.unused import rpcs as unused
 from blixard.services.usage import rpcs as usage
 from blixard.services.usage.service import UsageService
-from blixard.services.validation.version_gate import check_levels
 from blixard.services.vm import rpcs as vm
 from blixard.services.vm.service import VmService
 from blixard.services.vm.user_data import UserDataService
 from blixard.services.watch import rpcs as watch
 from blixard.services.watch.service import WatchService
-from blixard.state.cluster import ClusterState
 
 
 def index(rpcs: Iterable[Rpc[Any]]) -> Mapping[type, Rpc[Any]]:
@@ -140,8 +137,3 @@ def validate_request(request: Value) -> None:
         check_fields(request, rpc.fields)
         if rpc.check is not None:
             rpc.check(request)
-
-
-def check_feature_levels(state: ClusterState, call: Call) -> None:
-    """Raise FAILED_PRECONDITION, with the field, if a call uses a feature that some nodes lack."""
-    check_levels(state, call.request, RPCS[call.method.request].level)

@@ -25,7 +25,6 @@ from blixard.services.fair_queue import FairQueue
 from blixard.services.guest.console_handoff import is_console_stream, stream_across_migrations
 from blixard.services.overload import LoadShedder
 from blixard.services.pipeline import Pipeline
-from blixard.services.registry import check_feature_levels
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 
@@ -166,8 +165,6 @@ class Router:
         to = 0 if self._is_single_node() else await self._owner_member_id(call, call.method.where)
         if to:
             admitted = self._pipeline.admit(call).call
-            # Check before forwarding, because a node of an older version would ignore newer fields.
-            check_feature_levels(self._node_ctx.state, call)
             items = self._pipeline.guard_stream(call, self._peers.stream(to, admitted))
         else:
             items = self._pipeline.stream(call)
@@ -208,7 +205,6 @@ class Router:
                 if status.is_leader:
                     return await self._pipeline.unary(call)
                 if status.leader:
-                    check_feature_levels(self._node_ctx.state, call)
                     reply = await self._peers.unary(status.leader, call)
                     await self._apply_token_change(call)
                     return reply

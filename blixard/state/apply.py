@@ -12,10 +12,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from blixard.model.device import DEVICES_LEVEL
-from blixard.model.drill import DRILLS_LEVEL
 from blixard.model.errors import Code
-from blixard.model.live_copy import LIVE_COPY_LEVEL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.state import pool_requests
@@ -29,6 +26,15 @@ from blixard.state.images import usage as image_usage
 from blixard.state.nodes import members
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity, cordons
+from blixard.state.replay_levels import (
+    DEVICES_LEVEL,
+    DRILLS_LEVEL,
+    LIVE_COPY_LEVEL,
+    PLACEMENT_LEVEL,
+    PLACING_LEVEL,
+    POOLS_LEVEL,
+    TENANTS_LEVEL,
+)
 from blixard.state.results import advance_clock, find_outcome, may_be_evicted, with_result
 
 _NOT_A_MEMBER = Outcome(
@@ -82,9 +88,9 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
     if members.is_from_non_member(state, command):
         return ApplyResult(state, _NOT_A_MEMBER)
     try:
-        if command.level >= c.TENANTS_LEVEL:
+        if command.level >= TENANTS_LEVEL:
             quotas.check(state, command.body, command.level)
-        if command.level >= c.PLACEMENT_LEVEL:
+        if command.level >= PLACEMENT_LEVEL:
             cordons.check(state, command.body)
         early_checks.check(state, command)
         if command.level >= DRILLS_LEVEL:
@@ -94,15 +100,15 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
         spec = COMMANDS[type(command.body)]
         spec.check_proposer(state, command, command.body)
         after, key = spec.rule(state, command, command.body)
-        if command.level >= c.POOLS_LEVEL:
+        if command.level >= POOLS_LEVEL:
             pool_requests.check(state, after, command.body)
         extra_quotas.check(state, after, command.body)  # Earlier levels have no such limits.
         if command.level >= DEVICES_LEVEL:
             after = device_assignments.update(state, after, command)
-        if command.level >= c.PLACEMENT_LEVEL:
+        if command.level >= PLACEMENT_LEVEL:
             capacity.check(state, after, command.body)
         state = after
-        if command.level >= c.PLACING_LEVEL:
+        if command.level >= PLACING_LEVEL:
             state = image_usage.record_launches(state, command.body)
         outcome = Outcome(key=key, memo=command.memo)
     except Refused as refused:

@@ -12,6 +12,7 @@ from blixard.model.replicated.records import Outcome
 from blixard.state import audit_descriptions
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
+from blixard.state.replay_levels import TELLING_LEVEL
 from blixard.state.results import find_outcome
 
 OK = "ok"
@@ -26,7 +27,7 @@ def describe(
     is a repeat of a request that was already applied. A command that fails with CONFLICT is not
     audited, because the proposing node retries under the same request ID and that retry is audited.
     """
-    body, with_tenant = command.body, command.level >= c.TELLING_LEVEL
+    body, with_tenant = command.body, command.level >= TELLING_LEVEL
     audit_resource, audit_fields = (
         COMMANDS[type(body)].audit_resource,
         COMMANDS[type(body)].audit_fields,

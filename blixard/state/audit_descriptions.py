@@ -38,6 +38,14 @@ from blixard.model.vm_fields import differing
 from blixard.model.vm_recovery import DeleteOldDisk
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import (
+    AUDIT_OWNERS_LEVEL,
+    FORGETTING_LEVEL,
+    MENDING_LEVEL,
+    STREAMING_LEVEL,
+    TEAMS_LEVEL,
+    TELLING_LEVEL,
+)
 from blixard.state.vm.tenant_transfer import transferred_images
 
 
@@ -51,7 +59,7 @@ def image_replica_fields(
     state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage
 ) -> tuple[str, ...]:
     """Return whether the node's image replica is damaged, repaired or complete."""
-    if command.level < c.MENDING_LEVEL:
+    if command.level < MENDING_LEVEL:
         return ()
     if isinstance(body, c.ReportImage) and body.damaged:
         return ("copy=damaged",)
@@ -101,12 +109,12 @@ def creation_fields(before: ClusterState, command: c.Command, body: object) -> t
 
     The method's name is not enough, because one API method may create, change or delete a resource.
     """
-    return ("created",) if command.level >= c.TELLING_LEVEL else ()
+    return ("created",) if command.level >= TELLING_LEVEL else ()
 
 
 def deletion_fields(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
     """Mark a deletion."""
-    return ("deleted",) if command.level >= c.TELLING_LEVEL else ()
+    return ("deleted",) if command.level >= TELLING_LEVEL else ()
 
 
 def resize_fields(
@@ -117,12 +125,12 @@ def resize_fields(
     fields = (f"size_mib={body.size_mib}", *pool, *([f"node={body.node}"] if body.node else []))
     if body.deletion_protection is not UNSET:
         fields += (f"deletion_protection={str(body.deletion_protection).lower()}",)
-    return fields if command.level >= c.TELLING_LEVEL else ()
+    return fields if command.level >= TELLING_LEVEL else ()
 
 
 def put_image_fields(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:
     """Mark a new image, or return the changes to an existing image."""
-    if command.level < c.TELLING_LEVEL:
+    if command.level < TELLING_LEVEL:
         return ()
     if (old := before.images.get(body.image.key)) is None:
         return ("created",)
@@ -159,11 +167,11 @@ def create_token_fields(
     Other audit records identify a caller only by the token's name. These fields show what the token
     allowed, even after the token has been removed from the state.
     """
-    if command.level < c.FORGETTING_LEVEL:
+    if command.level < FORGETTING_LEVEL:
         return ()
     new = body.token
     fields = (f"name={new.name}", f"role={new.role.value}")
-    if command.level < c.TELLING_LEVEL:
+    if command.level < TELLING_LEVEL:
         return fields
     delegated = ("delegated",) if new.delegated is True else ()
     return (
@@ -179,9 +187,9 @@ def revoke_token_fields(
 ) -> tuple[str, ...]:
     """Return the revoked token's tenants and name. The audit log identifies callers by the name."""
     old = before.tokens.get(body.id)
-    if old is None or command.level < c.TELLING_LEVEL:
+    if old is None or command.level < TELLING_LEVEL:
         return ()
-    tenants = _token_tenant_fields(old) if command.level >= c.TEAMS_LEVEL else ()
+    tenants = _token_tenant_fields(old) if command.level >= TEAMS_LEVEL else ()
     return ("revoked", f"name={old.name}", *tenants)
 
 
@@ -212,7 +220,7 @@ def enrolment_fields(
     before: ClusterState, command: c.Command, body: c.CreateEnrolment
 ) -> tuple[str, ...]:
     """Return the enrolment token's role, number of uses and lifetime."""
-    if command.level < c.TELLING_LEVEL:
+    if command.level < TELLING_LEVEL:
         return ()
     new = body.enrolment
     uses = f"uses={new.uses_left}"
@@ -223,12 +231,12 @@ def enrolment_fields(
 
 def policy_fields(before: ClusterState, command: c.Command, body: c.PutPolicy) -> tuple[str, ...]:
     """Return the complete new text of the policy."""
-    return (f"text={body.policy.text}",) if command.level >= c.TELLING_LEVEL else ()
+    return (f"text={body.policy.text}",) if command.level >= TELLING_LEVEL else ()
 
 
 def quota_fields(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[str, ...]:
     """Return the limits that changed, with their new values. 0 means unlimited."""
-    if command.level < c.TELLING_LEVEL:
+    if command.level < TELLING_LEVEL:
         return ()
     old = before.quotas.get(body.quota.tenant)
     old_limits = asdict(Amounts() if old is None else old.limits)
@@ -284,7 +292,7 @@ def image_rules_fields(
 ) -> tuple[str, ...]:
     """Return all image rules that exist at the command's feature level."""
     rules = asdict(body.rules)
-    if command.level < c.STREAMING_LEVEL:
+    if command.level < STREAMING_LEVEL:
         del rules["streaming"]
     return tuple(f"{name}={value}" for name, value in rules.items())
 
@@ -437,7 +445,7 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
     For a transfer between tenants this is the previous owner. The audit record's `tenant=` field
     names the new owner.
     """
-    if command.level >= c.AUDIT_OWNERS_LEVEL and (owner := _record_owner(before, command.body)):
+    if command.level >= AUDIT_OWNERS_LEVEL and (owner := _record_owner(before, command.body)):
         return owner
     match body := command.body:
         case c.CreateVm() | c.ImportVm():
@@ -446,7 +454,7 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
             return body.volume.owner
         case c.PutImage():
             old = before.images.get(body.image.key)
-            known = old is not None and command.level >= c.TEAMS_LEVEL
+            known = old is not None and command.level >= TEAMS_LEVEL
             return old.owner if old is not None and known else body.image.owner
         case c.PutQuota():
             return body.quota.tenant

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from blixard.model.replicated.catch_up import CATCH_UP_LEVEL
 from blixard.model.replicated.descriptions import Description
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import CATCH_UP_LEVEL
 
 SHARED_RECORDS = "shared"
 

@@ -2,9 +2,6 @@
 
 To add a command, define its class, add the class to `Body` in
 :mod:`blixard.model.replicated.commands`, write its rule, and add a row here.
-
-A feature level is a version of the log's commands and rules. A level becomes active once every node
-supports it.
 """
 
 from __future__ import annotations
@@ -15,35 +12,27 @@ from typing import Any, NamedTuple
 from blixard.model import offsite as o
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
-from blixard.model.device import DEVICES_LEVEL
-from blixard.model.ha import POWER_CYCLE_LEVEL
-from blixard.model.live_copy import LIVE_COPY_LEVEL
-from blixard.model.machine_layout import LAYOUT_LEVEL
-from blixard.model.maintenance import MAINTENANCE_LOCK_LEVEL
 from blixard.model.replicated import backup_operations as backup_commands
 from blixard.model.replicated import bmc, deleted_vms, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import notifications as n
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated import rollbacks as rollback_commands
-from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
+from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
-from blixard.model.replicated.catch_up import CATCH_UP_LEVEL, CatchUp, FinishScan
+from blixard.model.replicated.catch_up import CatchUp, FinishScan
 from blixard.model.replicated.ceph_clients import InvalidateCephClients, RecordCephClients
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
-from blixard.model.replicated.firmware_state import (
-    FIRMWARE_STATE_LEVEL,
-    ReportFirmwareState,
-)
+from blixard.model.replicated.firmware_state import ReportFirmwareState
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
-from blixard.model.replicated.host_shutdown import HOST_SHUTDOWN_LEVEL, ReportHostShutdown
-from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL, ReportLiveChange
+from blixard.model.replicated.host_shutdown import ReportHostShutdown
+from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
-from blixard.model.replicated.log_disk import SLOW_LOG_DISK_LEVEL, ReportFlushTime
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
+from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
     AcquireMaintenanceLock,
@@ -53,25 +42,16 @@ from blixard.model.replicated.maintenance import (
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
-from blixard.model.replicated.state_check import STATE_CHECK_LEVEL, CheckState
+from blixard.model.replicated.state_check import CheckState
 from blixard.model.restore_pause import (
-    INCARNATIONS_LEVEL,
-    RESTORE_PAUSE_LEVEL,
     AcknowledgeRestore,
     DeclareLost,
     PrepareRestoredState,
     RaiseIncarnation,
     SetRestorePause,
 )
-from blixard.model.standby import (
-    PROTECT_LEVEL,
-    REPLICA_BATCH_LEVEL,
-    AdvanceReplicas,
-    LoseStandby,
-    ReportStandbys,
-)
+from blixard.model.standby import AdvanceReplicas, LoseStandby, ReportStandbys
 from blixard.model.verification import ReportVerification
-from blixard.model.volume import VOLUME_MOVES_LEVEL
 from blixard.state import (
     audit_descriptions,
     disk_moves,
@@ -113,6 +93,13 @@ from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
+from blixard.state.replay_levels import (
+    BACKGROUND_VERIFICATION_LEVEL,
+    CATCH_UP_LEVEL,
+    FIRMWARE_STATE_LEVEL,
+    INTEGRITY_LEVEL,
+    ROLLBACKS_LEVEL,
+)
 from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import (
@@ -148,8 +135,7 @@ class CommandSpec(NamedTuple):
     resource for the audit log. If `audit_resource` is empty, the command is not audited. That is
     used for routine reports, such as a node's reports on its guests or the leader's reports on
     nodes. `audit_fields` returns the audit record's fields. `check_proposer` refuses nodes that may
-    not propose the command. `level` is the feature level that a node must support to read the
-    command.
+    not propose the command.
     """
 
     rule: Callable[[ClusterState, c.Command, Any], tuple[ClusterState, str]]
@@ -158,7 +144,6 @@ class CommandSpec(NamedTuple):
         audit_descriptions.no_fields
     )
     check_proposer: Callable[[ClusterState, c.Command, Any], None] = _allow_any_proposer
-    level: int = 1
 
 
 COMMANDS: Mapping[type, CommandSpec] = {
@@ -178,28 +163,21 @@ COMMANDS: Mapping[type, CommandSpec] = {
         site_losses.declare_lost,
         "cluster/recovery",
         site_losses.audit_fields,
-        level=RESTORE_PAUSE_LEVEL,
     ),
     AcquireMaintenanceLock: CommandSpec(
         maintenance.acquire,
         "cluster/maintenance",
         maintenance.acquire_audit_fields,
-        level=MAINTENANCE_LOCK_LEVEL,
     ),
-    RenewMaintenanceLock: CommandSpec(maintenance.renew, "", level=MAINTENANCE_LOCK_LEVEL),
+    RenewMaintenanceLock: CommandSpec(maintenance.renew, ""),
     ReleaseMaintenanceLock: CommandSpec(
         maintenance.release,
         "cluster/maintenance",
         maintenance.release_audit_fields,
-        level=MAINTENANCE_LOCK_LEVEL,
     ),
-    PrepareRestoredState: CommandSpec(
-        incarnations.prepare_restored_state, "cluster/recovery", level=INCARNATIONS_LEVEL
-    ),
-    AcknowledgeRestore: CommandSpec(incarnations.acknowledge_restore, "", level=INCARNATIONS_LEVEL),
-    RaiseIncarnation: CommandSpec(
-        incarnations.raise_incarnation, "cluster/recovery", level=INCARNATIONS_LEVEL
-    ),
+    PrepareRestoredState: CommandSpec(incarnations.prepare_restored_state, "cluster/recovery"),
+    AcknowledgeRestore: CommandSpec(incarnations.acknowledge_restore, ""),
+    RaiseIncarnation: CommandSpec(incarnations.raise_incarnation, "cluster/recovery"),
     CatchUp: CommandSpec(
         catch_up.catch_up,
         "cluster/recovery",
@@ -207,46 +185,38 @@ COMMANDS: Mapping[type, CommandSpec] = {
         catch_up.check_proposer,
         CATCH_UP_LEVEL,
     ),
-    FinishScan: CommandSpec(
-        catch_up.finish_scan, "", check_proposer=catch_up.check_proposer, level=CATCH_UP_LEVEL
-    ),
+    FinishScan: CommandSpec(catch_up.finish_scan, "", check_proposer=catch_up.check_proposer),
     SetRestorePause: CommandSpec(
         restore_pause.set_pause,
         "cluster/recovery",
         restore_pause.audit_fields,
-        level=RESTORE_PAUSE_LEVEL,
     ),
     deleted_vms.SetVmRetention: CommandSpec(
         retention.set_retention,
         "cluster/retention",
         retention.audit_fields,
-        level=c.VM_RETENTION_LEVEL,
     ),
     deleted_vms.RetainVm: CommandSpec(
         retention.retain,
         audit_descriptions.vm_resource,
         retention.audit_fields,
         check_proposer=permits.check_proposer,
-        level=c.VM_RETENTION_LEVEL,
     ),
     deleted_vms.UndeleteVm: CommandSpec(
         undelete.undelete,
         retention.audit_resource,
         retention.audit_fields,
-        level=c.VM_RETENTION_LEVEL,
     ),
     deleted_vms.PurgeDeletedVm: CommandSpec(
         retention.purge,
         retention.audit_resource,
         retention.audit_fields,
-        level=c.VM_RETENTION_LEVEL,
     ),
     deleted_vms.RemoveDeletedVm: CommandSpec(
         retention.remove,
         retention.audit_resource,
         retention.audit_fields,
         check_proposer=retention.check_proposer,
-        level=c.VM_RETENTION_LEVEL,
     ),
     c.ReportVm: CommandSpec(vms.report, "", check_proposer=permits.check_proposer),
     c.PutImage: CommandSpec(
@@ -268,14 +238,11 @@ COMMANDS: Mapping[type, CommandSpec] = {
         sessions.create,
         "session/{0.token.id}",
         audit_descriptions.create_session_fields,
-        level=c.SESSIONS_LEVEL,
     ),
     RedeemSignInLink: CommandSpec(
-        sessions.redeem, "session/{0.id}", audit_descriptions.session_fields, level=c.SESSIONS_LEVEL
+        sessions.redeem, "session/{0.id}", audit_descriptions.session_fields
     ),
-    EndSession: CommandSpec(
-        sessions.end, "session/{0.id}", audit_descriptions.session_fields, level=c.SESSIONS_LEVEL
-    ),
+    EndSession: CommandSpec(sessions.end, "session/{0.id}", audit_descriptions.session_fields),
     c.SealVm: CommandSpec(
         vms.encrypt_user_data, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
     ),
@@ -312,9 +279,8 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "volume/{0.name}",
         volume_moves.audit_fields,
         check_proposer=volumes.check_proposer,
-        level=VOLUME_MOVES_LEVEL,
     ),
-    c.ForgetVolumeCopy: CommandSpec(volume_moves.forget_copy, "", level=VOLUME_MOVES_LEVEL),
+    c.ForgetVolumeCopy: CommandSpec(volume_moves.forget_copy, ""),
     c.DeleteVolume: CommandSpec(
         volumes.delete, "volume/{0.name}", audit_descriptions.deletion_fields
     ),
@@ -322,12 +288,8 @@ COMMANDS: Mapping[type, CommandSpec] = {
         volumes.remove, "volume/{0.name}", check_proposer=volumes.check_proposer
     ),
     c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
-    ReportLayout: CommandSpec(
-        machine_layout.report, "", check_proposer=permits.check_proposer, level=LAYOUT_LEVEL
-    ),
-    ReportLiveChange: CommandSpec(
-        live_changes.report, "", check_proposer=permits.check_proposer, level=LIVE_CHANGES_LEVEL
-    ),
+    ReportLayout: CommandSpec(machine_layout.report, "", check_proposer=permits.check_proposer),
+    ReportLiveChange: CommandSpec(live_changes.report, "", check_proposer=permits.check_proposer),
     c.ReleaseVolumes: CommandSpec(
         volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
     ),
@@ -341,41 +303,34 @@ COMMANDS: Mapping[type, CommandSpec] = {
         check_proposer=images.check_importing_proposer,
     ),
     NoteVmBackups: CommandSpec(
-        coverage.note_backups, restores.audit_resource, restores.audit_fields, level=BACKUPS_LEVEL
+        coverage.note_backups, restores.audit_resource, restores.audit_fields
     ),
-    VmRestored: CommandSpec(
-        restores.finish_restore, "", check_proposer=permits.check_proposer, level=BACKUPS_LEVEL
-    ),
+    VmRestored: CommandSpec(restores.finish_restore, "", check_proposer=permits.check_proposer),
     backup_commands.BeginBackupOperation: CommandSpec(
         backup_operations.begin,
         backup_operations.audit_resource,
         backup_operations.audit_fields,
-        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     backup_commands.ReportBackupProgress: CommandSpec(
         backup_operations.report_progress,
         "",
         check_proposer=backup_operations.check_proposer,
-        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     backup_commands.AdvanceBackupOperation: CommandSpec(
         backup_operations.advance,
         backup_operations.audit_resource,
         backup_operations.audit_fields,
         check_proposer=backup_operations.check_proposer,
-        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     backup_commands.CancelBackupOperation: CommandSpec(
         backup_operations.cancel,
         backup_operations.audit_resource,
         backup_operations.audit_fields,
-        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     backup_commands.AbandonBackupOperation: CommandSpec(
         backup_operations.abandon,
         backup_operations.audit_resource,
         backup_operations.audit_fields,
-        level=backup_commands.BACKUP_OPERATIONS_LEVEL,
     ),
     c.CreateEnrolment: CommandSpec(
         enrolments.create, "enrolment/{0.enrolment.id}", audit_descriptions.enrolment_fields
@@ -395,237 +350,189 @@ COMMANDS: Mapping[type, CommandSpec] = {
         policies.put,
         "policy/{0.policy.name}",
         audit_descriptions.policy_fields,
-        level=c.TENANTS_LEVEL,
     ),
-    c.DropPolicy: CommandSpec(
-        policies.drop, "policy/{0.name}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL
-    ),
-    c.PutQuota: CommandSpec(
-        quotas.put, "quota/{0.quota.tenant}", audit_descriptions.quota_fields, level=c.TENANTS_LEVEL
-    ),
-    c.DropQuota: CommandSpec(
-        quotas.drop, "quota/{0.tenant}", audit_descriptions.deletion_fields, level=c.TENANTS_LEVEL
-    ),
-    s.PutSchedule: CommandSpec(
-        schedules.put, "schedule/{0.spec.name}", schedules.put_audit_fields, level=s.SCHEDULES_LEVEL
-    ),
+    c.DropPolicy: CommandSpec(policies.drop, "policy/{0.name}", audit_descriptions.deletion_fields),
+    c.PutQuota: CommandSpec(quotas.put, "quota/{0.quota.tenant}", audit_descriptions.quota_fields),
+    c.DropQuota: CommandSpec(quotas.drop, "quota/{0.tenant}", audit_descriptions.deletion_fields),
+    s.PutSchedule: CommandSpec(schedules.put, "schedule/{0.spec.name}", schedules.put_audit_fields),
     s.DropSchedule: CommandSpec(
         schedules.drop,
         "schedule/{0.name}",
         audit_descriptions.deletion_fields,
-        level=s.SCHEDULES_LEVEL,
     ),
-    s.BeginRun: CommandSpec(
-        schedules.begin_run, "", check_proposer=permits.check_proposer, level=s.SCHEDULES_LEVEL
-    ),
+    s.BeginRun: CommandSpec(schedules.begin_run, "", check_proposer=permits.check_proposer),
     s.EndRun: CommandSpec(
         schedules.end_run,
         audit_descriptions.vm_resource,
         schedules.end_run_audit_fields,
         permits.check_proposer,
-        level=s.SCHEDULES_LEVEL,
     ),
     o.PutOffsiteCopy: CommandSpec(
-        offsite.put, "offsite-copy/{0.spec.name}", offsite.put_audit_fields, level=o.OFFSITE_LEVEL
+        offsite.put, "offsite-copy/{0.spec.name}", offsite.put_audit_fields
     ),
     o.DropOffsiteCopy: CommandSpec(
         offsite.drop,
         "offsite-copy/{0.name}",
         audit_descriptions.deletion_fields,
-        level=o.OFFSITE_LEVEL,
     ),
     o.RequestOffsiteRun: CommandSpec(
         offsite.request_run,
         "offsite-copy/{0.name}",
         offsite.request_audit_fields,
-        level=o.OFFSITE_LEVEL,
     ),
-    o.BeginOffsiteRun: CommandSpec(offsite.begin_run, "", level=o.OFFSITE_LEVEL),
+    o.BeginOffsiteRun: CommandSpec(offsite.begin_run, ""),
     o.EndOffsiteRun: CommandSpec(
         offsite.end_run,
         "offsite-copy/{0.name}",
         offsite.end_run_audit_fields,
-        level=o.OFFSITE_LEVEL,
     ),
     c.PlaceImage: CommandSpec(
         replicas.set_placement,
         "image/{0.name}:{0.version}",
         audit_descriptions.image_placement_fields,
-        level=c.PLACING_LEVEL,
     ),
     c.HoldImage: CommandSpec(
         replicas.add_replica,
         audit_descriptions.image_resource,
         audit_descriptions.image_replica_fields,
         check_proposer=images.check_replica_proposer,
-        level=c.PLACING_LEVEL,
     ),
     c.DropReplica: CommandSpec(
         replicas.drop,
         audit_descriptions.image_resource,
         check_proposer=images.check_replica_proposer,
-        level=c.PLACING_LEVEL,
     ),
     c.SetImageRules: CommandSpec(
         replicas.set_rules,
         "cluster/images",
         audit_descriptions.image_rules_fields,
-        level=c.PLACING_LEVEL,
     ),
     RecordBootTrace: CommandSpec(
         boot_traces.record,
         boot_traces.audit_resource,
         boot_traces.audit_fields,
         check_proposer=boot_traces.check_proposer,
-        level=c.STREAMING_LEVEL,
     ),
-    c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
+    c.NoteSilence: CommandSpec(liveness.record_liveness, ""),
     CheckState: CommandSpec(
         state_check.mark,
         state_check.audit_resource,
         state_check.audit_fields,
-        level=STATE_CHECK_LEVEL,
     ),
-    ReportHostShutdown: CommandSpec(host_shutdown.report, "", level=HOST_SHUTDOWN_LEVEL),
-    c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
-    ReportFlushTime: CommandSpec(log_disks.report, "", level=SLOW_LOG_DISK_LEVEL),
-    ReportHealth: CommandSpec(health.report, "", level=c.NODE_HEALTH_LEVEL),
+    ReportHostShutdown: CommandSpec(host_shutdown.report, ""),
+    c.ReportClock: CommandSpec(clock_skew.report, ""),
+    ReportFlushTime: CommandSpec(log_disks.report, ""),
+    ReportHealth: CommandSpec(health.report, ""),
     c.PutPlatform: CommandSpec(
         platforms.put,
         "cluster/platform",
         audit_descriptions.platform_fields,
-        level=c.PLATFORM_LEVEL,
     ),
-    c.GiveAddresses: CommandSpec(
-        addresses.assign, "", check_proposer=permits.check_proposer, level=c.ADDRESSES_LEVEL
-    ),
+    c.GiveAddresses: CommandSpec(addresses.assign, "", check_proposer=permits.check_proposer),
     c.BeginMigration: CommandSpec(
         operations.begin,
         "vm/{0.operation.name}",
         audit_descriptions.begin_migration_fields,
-        level=c.MOVING_LEVEL,
     ),
     c.AdvanceOperation: CommandSpec(
         operations.advance,
         audit_descriptions.operation_resource,
         audit_descriptions.advance_operation_fields,
         check_proposer=operations.check_participant_proposer,
-        level=c.MOVING_LEVEL,
     ),
     c.CancelOperation: CommandSpec(
         operations.cancel,
         audit_descriptions.operation_resource,
         audit_descriptions.cancel_operation_fields,
-        level=c.MOVING_LEVEL,
     ),
     c.ResolveOperation: CommandSpec(
         operations.resolve,
         audit_descriptions.operation_resource,
         audit_descriptions.resolve_operation_fields,
-        level=c.MOVING_LEVEL,
     ),
     c.ExpireOperation: CommandSpec(
         operations.expire,
         audit_descriptions.operation_resource,
         operations.expire_audit_fields,
-        level=c.INTEGRITY_LEVEL,
     ),
     c.TidyOperation: CommandSpec(
         operations.record_cleanup,
         "",
         check_proposer=operations.check_cleanup_proposer,
-        level=c.MOVING_LEVEL,
     ),
     c.SetPlacementRules: CommandSpec(
         capacity.set_rules,
         "cluster/placement",
         audit_descriptions.placement_rules_fields,
-        level=c.PLACEMENT_LEVEL,
     ),
     c.ReportRoom: CommandSpec(
         capacity.report_disk_space,
         "",
         check_proposer=capacity.check_proposer,
-        level=c.PLACEMENT_LEVEL,
     ),
-    c.CordonNode: CommandSpec(
-        cordons.cordon, "node/{0.node}", audit_descriptions.cordon_fields, level=c.PLACEMENT_LEVEL
-    ),
+    c.CordonNode: CommandSpec(cordons.cordon, "node/{0.node}", audit_descriptions.cordon_fields),
     c.UncordonNode: CommandSpec(
         drain_rules.uncordon,
         "node/{0.node}",
         audit_descriptions.uncordon_fields,
-        level=c.PLACEMENT_LEVEL,
     ),
     c.BeginPlan: CommandSpec(
         drain_rules.begin,
         audit_descriptions.begin_plan_resource,
         audit_descriptions.begin_plan_fields,
-        level=c.PLACEMENT_LEVEL,
     ),
     c.AdvancePlan: CommandSpec(
         drain_rules.advance,
         audit_descriptions.advance_plan_resource,
         audit_descriptions.advance_plan_fields,
-        level=c.PLACEMENT_LEVEL,
     ),
-    ReportStandbys: CommandSpec(
-        replica_rules.report, "", check_proposer=permits.check_proposer, level=PROTECT_LEVEL
-    ),
-    AdvanceReplicas: CommandSpec(replica_rules.advance, "", level=REPLICA_BATCH_LEVEL),
+    ReportStandbys: CommandSpec(replica_rules.report, "", check_proposer=permits.check_proposer),
+    AdvanceReplicas: CommandSpec(replica_rules.advance, ""),
     LoseStandby: CommandSpec(
         replica_rules.record_loss,
         "",
         check_proposer=replica_rules.check_proposer,
-        level=PROTECT_LEVEL,
     ),
-    ReportLiveCopy: CommandSpec(
-        live_copies.report, "", check_proposer=permits.check_proposer, level=LIVE_COPY_LEVEL
-    ),
+    ReportLiveCopy: CommandSpec(live_copies.report, "", check_proposer=permits.check_proposer),
     FinishLiveCopy: CommandSpec(
         live_copies.finish,
         audit_descriptions.vm_resource,
         live_copies.audit_fields,
         check_proposer=permits.check_proposer,
-        level=LIVE_COPY_LEVEL,
     ),
     CancelLiveCopy: CommandSpec(
         live_copies.cancel,
         audit_descriptions.vm_resource,
         live_copies.audit_fields,
-        level=LIVE_COPY_LEVEL,
     ),
     ReplaceLostDisk: CommandSpec(
         lost_disks.replace_lost_disk,
         lost_disks.audit_resource,
         lost_disks.audit_fields,
-        level=LOST_DISKS_LEVEL,
     ),
     ReportDiskDamage: CommandSpec(
         disk_damage.report,
         audit_descriptions.vm_resource,
         disk_damage.audit_fields,
         permits.check_proposer,
-        c.INTEGRITY_LEVEL,
+        INTEGRITY_LEVEL,
     ),
     rollback_commands.RecordCaptures: CommandSpec(
         rollbacks.record_captures,
         "",
         check_proposer=permits.check_proposer,
-        level=rollback_commands.ROLLBACKS_LEVEL,
     ),
     rollback_commands.ReportRollback: CommandSpec(
         rollbacks.report,
         audit_descriptions.vm_resource,
         rollbacks.report_audit_fields,
         permits.check_proposer,
-        rollback_commands.ROLLBACKS_LEVEL,
+        ROLLBACKS_LEVEL,
     ),
     rollback_commands.KeepRolledBackDisks: CommandSpec(
         rollbacks.keep,
         audit_descriptions.vm_resource,
         rollbacks.keep_audit_fields,
-        level=rollback_commands.ROLLBACKS_LEVEL,
     ),
     ReportFirmwareState: CommandSpec(
         firmware_state.report,
@@ -639,168 +546,137 @@ COMMANDS: Mapping[type, CommandSpec] = {
         verification.audit_resource,
         verification.audit_fields,
         permits.check_proposer,
-        c.BACKGROUND_VERIFICATION_LEVEL,
+        BACKGROUND_VERIFICATION_LEVEL,
     ),
     recovery.RecoverVm: CommandSpec(
         failover.fail_over,
         audit_descriptions.vm_resource,
         failover.audit_fields,
-        level=recovery.RECOVERY_LEVEL,
     ),
     recovery.ReturnToOldDisk: CommandSpec(
         old_disk_return.return_to_old_disk,
         audit_descriptions.vm_resource,
         old_disk_return.audit_fields,
-        level=recovery.OLD_DISK_RETURN_LEVEL,
     ),
     recovery.RebuildVm: CommandSpec(
         rebuild.rebuild,
         audit_descriptions.vm_resource,
         rebuild.audit_fields,
-        level=recovery.REBUILD_LEVEL,
     ),
     recovery.FinishRecovery: CommandSpec(
         failover.finish,
         audit_descriptions.vm_resource,
         failover.finish_audit_fields,
         check_proposer=permits.check_proposer,
-        level=recovery.RECOVERY_LEVEL,
     ),
     recovery.ReportOldDisk: CommandSpec(
-        old_disks.report, "", check_proposer=old_disks.check_proposer, level=recovery.RECOVERY_LEVEL
+        old_disks.report, "", check_proposer=old_disks.check_proposer
     ),
     recovery.ReportSplitBrain: CommandSpec(
         split_brains.report,
         split_brains.audit_resource,
         split_brains.audit_fields,
         check_proposer=old_disks.check_proposer,
-        level=c.INTEGRITY_LEVEL,
     ),
     recovery.DeleteOldDisk: CommandSpec(
         old_disks.delete,
         old_disks.audit_resource,
         old_disks.audit_fields,
-        level=recovery.RECOVERY_LEVEL,
     ),
     BeginHandover: CommandSpec(
         handover.begin,
         audit_descriptions.vm_resource,
         handover.begin_audit_fields,
-        level=c.NODE_HEALTH_LEVEL,
     ),
     ConfirmHandover: CommandSpec(
         handover.confirm,
         audit_descriptions.vm_resource,
         check_proposer=permits.check_proposer,
-        level=c.NODE_HEALTH_LEVEL,
     ),
-    CancelHandover: CommandSpec(
-        handover.cancel, audit_descriptions.vm_resource, level=c.NODE_HEALTH_LEVEL
-    ),
-    ha.RenewLease: CommandSpec(leases.renew, "", level=c.HA_LEVEL),
-    ha.ArmVms: CommandSpec(arming.arm, "", level=c.HA_LEVEL),
-    ha.DisarmVms: CommandSpec(arming.disarm, "", level=c.HA_LEVEL),
-    ha.ReleaseLease: CommandSpec(arming.release, "", level=c.HA_LEVEL),
-    ha.BanRenewals: CommandSpec(leases.ban, "node/{0.node}", level=c.HA_LEVEL),
-    ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}", level=c.HA_LEVEL),
-    ha.NoteOutageWait: CommandSpec(waits.note_outage, "", level=POWER_CYCLE_LEVEL),
-    ha.EndFailoverWait: CommandSpec(
-        waits.end, "cluster/ha", waits.end_audit_fields, level=POWER_CYCLE_LEVEL
-    ),
-    ha.ExpireLease: CommandSpec(
-        leases.expire, "node/{0.node}", leases.expire_audit_fields, level=c.HA_LEVEL
-    ),
+    CancelHandover: CommandSpec(handover.cancel, audit_descriptions.vm_resource),
+    ha.RenewLease: CommandSpec(leases.renew, ""),
+    ha.ArmVms: CommandSpec(arming.arm, ""),
+    ha.DisarmVms: CommandSpec(arming.disarm, ""),
+    ha.ReleaseLease: CommandSpec(arming.release, ""),
+    ha.BanRenewals: CommandSpec(leases.ban, "node/{0.node}"),
+    ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}"),
+    ha.NoteOutageWait: CommandSpec(waits.note_outage, ""),
+    ha.EndFailoverWait: CommandSpec(waits.end, "cluster/ha", waits.end_audit_fields),
+    ha.ExpireLease: CommandSpec(leases.expire, "node/{0.node}", leases.expire_audit_fields),
     RestartCrashedVm: CommandSpec(
         crashes.restart,
         audit_descriptions.vm_resource,
         crashes.audit_fields,
         check_proposer=permits.check_proposer,
-        level=c.HA_LEVEL,
     ),
-    bmc.PutBmc: CommandSpec(bmcs.put, "node/{0.node}", bmcs.put_audit_fields, level=c.HA_LEVEL),
-    bmc.DropBmc: CommandSpec(bmcs.drop, "node/{0.node}", level=c.HA_LEVEL),
-    bmc.RequestBmcCheck: CommandSpec(bmcs.request_check, "node/{0.node}", level=c.HA_LEVEL),
+    bmc.PutBmc: CommandSpec(bmcs.put, "node/{0.node}", bmcs.put_audit_fields),
+    bmc.DropBmc: CommandSpec(bmcs.drop, "node/{0.node}"),
+    bmc.RequestBmcCheck: CommandSpec(bmcs.request_check, "node/{0.node}"),
     bmc.ReportBmcCheck: CommandSpec(
-        bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields, level=c.HA_LEVEL
+        bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields
     ),
     n.PutNotificationTarget: CommandSpec(
         notifications.put_target,
         "notification-target/{0.target.spec.name}",
         notifications.put_audit_fields,
-        level=n.NOTIFICATIONS_LEVEL,
     ),
     n.DropNotificationTarget: CommandSpec(
-        notifications.drop_target, "notification-target/{0.name}", level=n.NOTIFICATIONS_LEVEL
+        notifications.drop_target, "notification-target/{0.name}"
     ),
-    n.NoteNotificationTest: CommandSpec(
-        notifications.audit_only, "notification-target/{0.name}", level=n.NOTIFICATIONS_LEVEL
-    ),
-    n.ReportEvent: CommandSpec(notifications.report_event, "", level=n.NOTIFICATIONS_LEVEL),
-    n.ReportProblems: CommandSpec(notifications.report_problems, "", level=n.NOTIFICATIONS_LEVEL),
-    n.ReportDelivery: CommandSpec(notifications.report_delivery, "", level=n.NOTIFICATIONS_LEVEL),
-    pool_commands.PutPool: CommandSpec(
-        pools.put, "pool/{0.spec.name}", pools.put_audit_fields, level=c.POOLS_LEVEL
-    ),
+    n.NoteNotificationTest: CommandSpec(notifications.audit_only, "notification-target/{0.name}"),
+    n.ReportEvent: CommandSpec(notifications.report_event, ""),
+    n.ReportProblems: CommandSpec(notifications.report_problems, ""),
+    n.ReportDelivery: CommandSpec(notifications.report_delivery, ""),
+    pool_commands.PutPool: CommandSpec(pools.put, "pool/{0.spec.name}", pools.put_audit_fields),
     pool_commands.DropPool: CommandSpec(
-        pools.drop, "pool/{0.name}", audit_descriptions.deletion_fields, level=c.POOLS_LEVEL
+        pools.drop, "pool/{0.name}", audit_descriptions.deletion_fields
     ),
-    pool_commands.ReportPool: CommandSpec(pools.report, "", level=c.POOLS_LEVEL),
+    pool_commands.ReportPool: CommandSpec(pools.report, ""),
     pool_commands.AcceptEmptyPool: CommandSpec(
         empty_pools.accept,
         "pool/{0.name}",
         empty_pools.audit_fields,
-        level=pool_commands.EMPTY_POOLS_LEVEL,
     ),
-    InvalidateCephClients: CommandSpec(ceph_clients.invalidate, "", level=c.RBD_LEVEL),
-    RecordCephClients: CommandSpec(ceph_clients.record, "", level=c.RBD_LEVEL),
+    InvalidateCephClients: CommandSpec(ceph_clients.invalidate, ""),
+    RecordCephClients: CommandSpec(ceph_clients.record, ""),
     pool_commands.BeginDiskMove: CommandSpec(
-        disk_moves.begin, "", check_proposer=disk_moves.check_proposer, level=c.POOLS_LEVEL
+        disk_moves.begin, "", check_proposer=disk_moves.check_proposer
     ),
     pool_commands.EndDiskMove: CommandSpec(
         disk_moves.end,
         disk_moves.audit_resource,
         disk_moves.audit_fields,
         check_proposer=disk_moves.check_proposer,
-        level=c.POOLS_LEVEL,
     ),
     pool_commands.ForgetObsoleteDisk: CommandSpec(
         disk_moves.forget_obsolete,
         "",
         check_proposer=disk_moves.check_proposer,
-        level=c.POOLS_LEVEL,
     ),
-    PutNetwork: CommandSpec(
-        networks.put, "network/{0.spec.name}", networks.put_audit_fields, level=c.NETWORKS_LEVEL
-    ),
+    PutNetwork: CommandSpec(networks.put, "network/{0.spec.name}", networks.put_audit_fields),
     DropNetwork: CommandSpec(
         networks.drop,
         "network/{0.name}",
         audit_descriptions.deletion_fields,
-        level=c.NETWORKS_LEVEL,
     ),
     PutDeviceClass: CommandSpec(
-        devices.put, "device-class/{0.spec.name}", devices.put_audit_fields, level=DEVICES_LEVEL
+        devices.put, "device-class/{0.spec.name}", devices.put_audit_fields
     ),
     DropDeviceClass: CommandSpec(
         devices.drop,
         "device-class/{0.name}",
         audit_descriptions.deletion_fields,
-        level=DEVICES_LEVEL,
     ),
-    ReportDevices: CommandSpec(devices.report, "", level=DEVICES_LEVEL),
+    ReportDevices: CommandSpec(devices.report, ""),
     PutSecurityGroup: CommandSpec(
         security_groups.put,
         "security-group/{0.spec.name}",
         security_groups.put_audit_fields,
-        level=c.SECURITY_GROUPS_LEVEL,
     ),
     DropSecurityGroup: CommandSpec(
         security_groups.drop,
         "security-group/{0.name}",
         audit_descriptions.deletion_fields,
-        level=c.SECURITY_GROUPS_LEVEL,
     ),
-    ha.SetHaArmed: CommandSpec(
-        arming.set_armed, "cluster/ha", arming.set_armed_audit_fields, level=c.HA_LEVEL
-    ),
+    ha.SetHaArmed: CommandSpec(arming.set_armed, "cluster/ha", arming.set_armed_audit_fields),
 }

@@ -23,6 +23,7 @@ from blixard.state.outcome import Refused
 from blixard.state.pools import disks
 from blixard.state.pools.capabilities import pool_that_drops_snapshots
 from blixard.state.pools.disks import StoredDisk
+from blixard.state.replay_levels import SNAPSHOT_DISKS_LEVEL
 from blixard.state.tables import vms as vm_table
 
 RuleResult = tuple[ClusterState, str]
@@ -61,7 +62,7 @@ def move_blocker(state: ClusterState, disk: StoredDisk, vm: VmRecord | None) -> 
 
 
 def _vm_blocker(state: ClusterState, vm: VmRecord) -> str:
-    if vm.kept_snapshots and state.level < c.SNAPSHOT_DISKS_LEVEL:
+    if vm.kept_snapshots and state.level < SNAPSHOT_DISKS_LEVEL:
         return "the VM has snapshots, which cannot move: delete them"
     if vm.report.saved is True:
         return "the VM has saved memory: start the VM"

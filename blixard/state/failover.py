@@ -31,12 +31,7 @@ from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.verification import VerificationRecord
 from blixard.model.vm import DiskSpec, Power, VmState
-from blixard.model.vm_recovery import (
-    FAILOVER_CLEANUP_LEVEL,
-    FinishRecovery,
-    RecoverVm,
-    RecoveryRecord,
-)
+from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
 from blixard.model.volume import VolumeReport, VolumeState
 from blixard.state import disk_moves as moves
 from blixard.state import notifications
@@ -54,6 +49,7 @@ from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
 from blixard.state.pools.replicas import requested_after_failover
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, FAILOVER_CLEANUP_LEVEL, INTEGRITY_LEVEL
 from blixard.state.replication import old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
@@ -81,7 +77,7 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
         raise Refused(Code.CONFLICT, f"node {body.node} has no complete replica of VM {vm.name}")
     if is_automatic:
         automatic.check_loss(state, vm, replica)
-    overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
+    overrides_cordon = body.forced and command.level >= INTEGRITY_LEVEL
     cordoned = "" if overrides_cordon else cordon_message(state, body.node, vm.name)
     if reason := unreachable_reason(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
@@ -382,12 +378,12 @@ def fence_old_node(
     vm = state.vms[vm.uuid]
     for node in nodes_with_disks:
         # A volume that the VM leaves behind stays in use only on the VM's own node.
-        keeps_none = node != vm.node and state.level >= c.ACTIVITIES_LEVEL
+        keeps_none = node != vm.node and state.level >= ACTIVITIES_LEVEL
         names = [disk.volume for disk in vm.spec.disks] if keeps_none else volumes
         state = old_disks.record_old_disk(
             operations.cancel_cleanup(state, vm.uuid, node), vm, node, names
         )
-    if vm.live_copy and state.level >= c.ACTIVITIES_LEVEL:
+    if vm.live_copy and state.level >= ACTIVITIES_LEVEL:
         left_behind = (name for name in vm.live_copy.volumes if name not in volumes)
         state = _with_unfinished_volumes(state, left_behind)
     return state

@@ -14,14 +14,8 @@ from blixard.model.restore_pause import is_legacy_unexamined
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
+from blixard.state.replay_levels import PLACEMENT_LEVEL, REPORT_CAUSES_LEVEL
 from blixard.state.tables import vms as vm_table
-
-_LEVEL_DESCRIPTIONS = {
-    c.TENANTS_LEVEL: "support tenants, quotas and policies",
-    c.PLACING_LEVEL: "support image replicas",
-    c.SESSIONS_LEVEL: "support browser sessions",
-}
-"""Message fragments that describe what each level adds."""
 
 
 def node_level(state: ClusterState, name: str) -> int:
@@ -57,14 +51,6 @@ def nodes_to_upgrade(state: ClusterState) -> list[str]:
     return sorted(name for name in names if node_level(state, name) < c.FEATURE_LEVEL)
 
 
-def level_blocker(state: ClusterState, level: int) -> str:
-    """Return why commands of a feature level cannot be proposed yet, or '' if they can."""
-    if state.level >= level:
-        return ""
-    lacking = _LEVEL_DESCRIPTIONS.get(level, f"support feature level {level}")
-    return f"not all nodes {lacking}: install this version on each node first"
-
-
 def activate(
     state: ClusterState, command: c.Command, body: c.ActivateLevel
 ) -> tuple[ClusterState, str]:
@@ -84,9 +70,9 @@ def activate(
 
 def with_level(state: ClusterState, level: int) -> ClusterState:
     """Return the state in which at least `level` is active."""
-    if state.level < c.PLACEMENT_LEVEL <= level:
+    if state.level < PLACEMENT_LEVEL <= level:
         state = replace(state, placement_rules=capacity.initial_rules(state))
-    if state.level < c.REPORT_CAUSES_LEVEL <= level:
+    if state.level < REPORT_CAUSES_LEVEL <= level:
         for vm in sorted(state.vms.values(), key=lambda vm: vm.uuid):
             if is_legacy_unexamined(vm.report.message, vm.node):
                 state = vm_table.put(state, replace(vm, unexamined=True))

@@ -16,8 +16,8 @@ from functools import cache
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.replicated.commands import REASONS_LEVEL
 from blixard.model.replicated.records import Outcome
+from blixard.state.replay_levels import REASONS_LEVEL
 
 LEGACY_WORDING = {
     "the limit of {} policies is reached: combine several policies into one": (

@@ -13,9 +13,8 @@ from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
-from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import Power
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord, ReturnToOldDisk
+from blixard.model.vm_recovery import OldDiskRecord, ReturnToOldDisk
 from blixard.model.volume import MIB
 from blixard.state import failover, notifications
 from blixard.state.activities import vm_activities
@@ -26,6 +25,7 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools.disks import disks_of
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, OLD_DISK_RETURN_LEVEL, OWNERSHIP_LEVEL
 from blixard.state.replication import former_roots, old_disks
 from blixard.state.replication.last_copies import is_being_removed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
@@ -80,11 +80,11 @@ def return_blocker(
     """Return why the VM cannot return to one of its old disks now, or ''."""
     if old_disk.node not in state.nodes:
         return f"node {old_disk.node} has left the cluster: join that node again first"
-    if state.level >= c.ACTIVITIES_LEVEL and is_being_removed(state, old_disk):
+    if state.level >= ACTIVITIES_LEVEL and is_being_removed(state, old_disk):
         return f"old disk {old_disk.id} is being deleted"
     is_fenced = host_is_off or vm.is_handed_over
     action = Action.RETURN_FENCED if host_is_off else Action.RETURN
-    if host_is_off and state.level < c.ACTIVITIES_LEVEL:
+    if host_is_off and state.level < ACTIVITIES_LEVEL:
         action = Action.FAIL_OVER_FENCED
     # These activities matter only while the guest has yet to be ended.
     later = (Activity.HANDOVER, Activity.RESTORE, Activity.DISK_MOVE, *CLONE_SOURCES)
@@ -215,7 +215,7 @@ def _transfer_disks(
     )
     report = replace(new.report, message=f"returning to old disk {old_disk.id}")
     # The old disk supersedes any restored or blank disk that the former node had yet to install.
-    kept = [Activity.LIVE_COPY] if state.level < c.ACTIVITIES_LEVEL else []
+    kept = [Activity.LIVE_COPY] if state.level < ACTIVITIES_LEVEL else []
     new = vm_activities.after_leaving_disks(new, ignoring=kept)
     new = replace(new, root_disk_created=UNSET, firmware_state=without_losses(vm))
     return vm_table.put(state, replace(new, recovery=recovery, report=report))

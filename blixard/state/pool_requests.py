@@ -14,6 +14,7 @@ from blixard.state.outcome import Refused
 from blixard.state.pools import disks
 from blixard.state.pools.capabilities import pool_that_drops_snapshots
 from blixard.state.pools.disks import StoredDisk
+from blixard.state.replay_levels import SNAPSHOT_DISKS_LEVEL
 
 
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
@@ -63,7 +64,7 @@ def _check_no_snapshots(state: ClusterState, vm: VmRecord, disk: StoredDisk, fie
             "snapshots, or clone the VM",
             field=field,
         )
-    if vm.kept_snapshots and state.level < c.SNAPSHOT_DISKS_LEVEL:
+    if vm.kept_snapshots and state.level < SNAPSHOT_DISKS_LEVEL:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         raise Refused(
             Code.FAILED_PRECONDITION,

@@ -28,6 +28,7 @@ from blixard.model.replicated.records import Outcome, ResultRecord
 from blixard.model.syntax.request_id import issued_at_ms
 from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_outcome
+from blixard.state.replay_levels import CLOCKS_LEVEL
 
 EVICTIONS_FROM_LEVEL = 2
 """The first feature level that records `evicted_ms`, the time of the newest evicted result."""
@@ -101,7 +102,7 @@ def _uses_state_age(state: ClusterState, command: c.Command) -> bool:
     applied after it. If such a command used the older rules and came from a node whose clock runs
     ahead, its timestamp would still evict every result.
     """
-    return max(state.level, command.level) >= c.CLOCKS_LEVEL
+    return max(state.level, command.level) >= CLOCKS_LEVEL
 
 
 def _advance_by_age(state: ClusterState, command: c.Command) -> ClusterState:
@@ -165,7 +166,7 @@ def earliest_accepted_ms(state: ClusterState, now_ms: int) -> int:
         from_ms = state.clock_ms - state.result_window_ms
     else:
         from_ms = state.evicted_ms + FUTURE_SLACK_MS + 1 if state.evicted_ms else 0
-    return min(from_ms, now_ms - state.age_ms) if state.level >= c.CLOCKS_LEVEL else from_ms
+    return min(from_ms, now_ms - state.age_ms) if state.level >= CLOCKS_LEVEL else from_ms
 
 
 def may_be_evicted(state: ClusterState, command: c.Command) -> bool:

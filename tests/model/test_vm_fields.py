@@ -18,12 +18,10 @@ from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.model.vm_fields import (
     BY_NAME,
     FIELDS,
-    SETTINGS,
     Change,
     Field,
     FieldType,
     Kind,
-    required_levels,
 )
 
 TYPES = {
@@ -101,22 +99,6 @@ def test_rows_are_complete(row: Field) -> None:
 
 def test_only_user_data_is_secret() -> None:
     assert [row.name for row in FIELDS if row.secret] == ["user_data"]
-
-
-def test_newer_fields_come_last_and_name_their_release() -> None:
-    """The form for older nodes can omit only the end of a spec."""
-    levels = [row.since_level for row in FIELDS]
-    assert levels == sorted(levels)
-    assert [row.name for row in SETTINGS if row.since_level > 1 and not row.version_added] == []
-
-
-@pytest.mark.parametrize(
-    "row", [row for row in FIELDS if row.since_level > 1], ids=lambda row: row.name
-)
-def test_a_newer_field_requires_its_level_unless_it_has_its_default(row: Field) -> None:
-    spec = msgspec.structs.replace(VmSpec(name="web1"), **{row.name: example(row)})
-    assert required_levels(spec) == [(f"spec.{row.name}", row.since_level)]
-    assert row.default in (None, row.empty), "a mixed-version cluster could not create any VM"
 
 
 def test_choice_labels_name_existing_choices() -> None:

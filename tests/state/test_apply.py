@@ -28,6 +28,7 @@ from blixard.state import codec
 from blixard.state.apply import UnknownLevel, apply
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
+from blixard.state.replay_levels import TOKEN_NAMES_LEVEL
 from blixard.state.results import FUTURE_SLACK_MS, REFUSE_EVICTED_FROM_LEVEL, earliest_accepted_ms
 from blixard.state.tables import vms as vm_table
 
@@ -299,7 +300,7 @@ def test_names_of_valid_tokens_are_unique(base: ClusterState) -> None:
     second = c.CreateToken(token=replace(first, id="b"))
 
     def create_second(
-        state: ClusterState, at_ms: int = 1, level: int = c.TOKEN_NAMES_LEVEL
+        state: ClusterState, at_ms: int = 1, level: int = TOKEN_NAMES_LEVEL
     ) -> Outcome:
         return apply(state, replace(command(second, at_ms), level=level)).outcome
 
@@ -308,7 +309,7 @@ def test_names_of_valid_tokens_are_unique(base: ClusterState) -> None:
     assert create_second(run(state, c.RevokeToken(id="a"))).code is None
     brief = run(base, c.CreateToken(token=replace(first, expires_at_ms=50)))
     assert [create_second(brief, at_ms).code for at_ms in (49, 50)] == [Code.ALREADY_EXISTS, None]
-    assert create_second(state, level=c.TOKEN_NAMES_LEVEL - 1).code is None, (
+    assert create_second(state, level=TOKEN_NAMES_LEVEL - 1).code is None, (
         "older levels are unchanged"
     )
 

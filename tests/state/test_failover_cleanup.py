@@ -8,9 +8,10 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.vm import Power, VmState
-from blixard.model.vm_recovery import FAILOVER_CLEANUP_LEVEL, RecoverVm
+from blixard.model.vm_recovery import RecoverVm
 from blixard.services.views.records import status
 from blixard.state import codec, failover
+from blixard.state.replay_levels import FAILOVER_CLEANUP_LEVEL
 from blixard.state.vm import detached_volumes
 from blixard.state.vm.volumes import attach_volumes
 from tests.services.problems.test_rules import add_unreplicated_volume, after, lose, on_pool, vm

@@ -12,9 +12,9 @@ from msgspec import UNSET
 
 import blixard.state
 from blixard.model.errors import Code, Reason
-from blixard.model.replicated.commands import REASONS_LEVEL
 from blixard.state.legacy_messages import LEGACY_WORDING, stored_message, stored_outcome
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import REASONS_LEVEL
 
 RECORDED = Path(__file__).with_name("recorded-messages.txt")
 

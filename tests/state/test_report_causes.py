@@ -9,13 +9,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.standby import DAMAGED, LoseStandby, ReplicaFault, StandbyRecord
 from blixard.reconcile.replication.plan import replica_error_after
 from blixard.replication.index import ReplicaDamagedError
 from blixard.services.views.records import status
 from blixard.state.feature_levels import with_level
 from blixard.state.nodes.state_restore import restored
+from blixard.state.replay_levels import REPORT_CAUSES_LEVEL
 from tests.support.clusters.ha_model import HaCluster
 
 LEVELS = [REPORT_CAUSES_LEVEL - 1, REPORT_CAUSES_LEVEL]

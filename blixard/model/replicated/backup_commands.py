@@ -7,11 +7,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-BACKUPS_LEVEL = 12
-"""Feature level from which VMs can be restored, and the audit log records their backups."""
-LOCK_RELEASE_LEVEL = 21
-"""Feature level from which every node stops extending the lock of a released backup."""
-
 
 class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
     """Records an action on backups in the audit log.

@@ -10,9 +10,6 @@ from blixard.model.base import Value
 from blixard.model.drill import DrillResult
 from blixard.model.operation import ENDED, OperationKind, OperationState, Progress
 
-BACKUP_OPERATIONS_LEVEL = 20
-"""Feature level from which backups and restores are recorded as operations."""
-
 
 class BackupOperationRecord(Value, frozen=True):
     """A backup, restore or drill that `node` runs, on the backup with the ID `backup`.

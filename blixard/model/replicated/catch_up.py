@@ -14,9 +14,6 @@ from blixard.model.data_version import UNVERSIONED, DataVersion
 from blixard.model.replicated.descriptions import DataRef, Description, SharedRecords
 from blixard.model.standby import StandbyRecord
 
-CATCH_UP_LEVEL = 22
-"""Feature level from which a restored state catches up with the data."""
-
 
 class RecordOrigin(Value, frozen=True):
     """Where the record of a VM, a volume or an old disk came from after the latest recovery.

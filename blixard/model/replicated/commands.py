@@ -60,7 +60,6 @@ from blixard.model.replicated.firmware_state import ReportFirmwareState
 from blixard.model.replicated.handover import BeginHandover, CancelHandover, ConfirmHandover
 from blixard.model.replicated.health import ReportHealth
 from blixard.model.replicated.host_shutdown import ReportHostShutdown
-from blixard.model.replicated.levels import *
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.log_disk import ReportFlushTime
@@ -136,7 +135,7 @@ class CreateVm(Value, frozen=True, tag="create_vm"):
 
     `volumes` are the volumes to create for its disks. If the VM needs a CPU baseline and the
     cluster has none yet, the command also creates the baseline given in `platform`. Otherwise
-    `platform` is UNSET. From OWNERSHIP_LEVEL on, `source_tenant` is the tenant that a clone's
+    `platform` is UNSET. From level 22 on, `source_tenant` is the tenant that a clone's
     source had when the request was authorized.
     """
 
@@ -455,8 +454,8 @@ class AdmitMember(Value, frozen=True, tag="admit_member"):
 class ChangeMember(Value, frozen=True, tag="change_member"):
     """Changes a member's role, addresses or paths. A field that is None or unset is unchanged.
 
-    `paths` holds the member's peer ID and relays, and requires `RELAY_LEVEL`. `standby_addresses`
-    requires `STANDBY_ADDRESSES_LEVEL`.
+    `paths` holds the member's peer ID and relays, and requires level 15. `standby_addresses`
+    requires level 23.
     """
 
     name: str
@@ -596,8 +595,8 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     `turn` is the value that the operation's transition counter had when the command was proposed.
     The command is stale if the counter has changed since. `sends` means that the source is about to
     send the guest. A command with `sends` increments the counter, so any earlier command that is
-    still in flight is rejected as stale. `data_path` is set only from DATA_PATH_LEVEL on, and
-    `replica` from ONTO_REPLICA_LEVEL on. For both, UNSET keeps the stored value.
+    still in flight is rejected as stale. `data_path` is set only from level 17 on, and
+    `replica` from level 17 on. For both, UNSET keeps the stored value.
     """
 
     id: str
@@ -626,7 +625,7 @@ class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
     The host may boot again later, because a node confirms with the cluster which VMs it owns before
     starting them.
 
-    From HA_LEVEL on, the leader also proposes this command when the source node's lease has
+    From level 15 on, the leader also proposes this command when the source node's lease has
     expired, which means that the node is fenced. `expired_renewal` is then the sequence number of
     the lease's last renewal. The command is rejected if the node has renewed its lease since.
     """

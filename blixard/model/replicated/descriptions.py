@@ -27,9 +27,6 @@ from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 
-DESCRIPTIONS_LEVEL = 22
-"""Feature level from which all nodes keep descriptions up to date. Before it, none are written."""
-
 
 class DataKind(StrEnum):
     """What a description is about."""

@@ -7,8 +7,6 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
-FIRMWARE_STATE_LEVEL = 22
-
 
 class FirmwarePart(StrEnum):
     """One file of the firmware state. Secure Boot has its own file of UEFI variables."""

@@ -8,13 +8,6 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
-RESET_FACTS_LEVEL = 21
-"""From this level on, nodes report `PoolReport.is_hung` and `NodeHealth.has_foreign_guests`."""
-OUTDATED_QEMU_LEVEL = 21
-"""From this level on, nodes report `NodeHealth.outdated_qemu`."""
-LINKS_LEVEL = 23
-"""From this level on, nodes report the state of their uplinks and of their links to peers."""
-
 FLAPPING_LOSSES = 2
 """An uplink is *flapping* if it was lost this often without a long stable period in between."""
 

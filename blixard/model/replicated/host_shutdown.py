@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-HOST_SHUTDOWN_LEVEL = 22
-
 
 class ReportHostShutdown(Value, frozen=True, tag="report_host_shutdown"):
     """Records that the proposer's host is shutting down, or that its daemon is running again.

@@ -5,9 +5,6 @@ from __future__ import annotations
 from blixard.model.base import Value
 from blixard.model.pending_change import ChangeState
 
-LIVE_CHANGES_LEVEL = 19
-"""Feature level from which nodes report the result of a change to a VM."""
-
 
 class LiveChange(Value, frozen=True):
     """The changed settings that a VM's node has not applied. `reason` explains the `state`.

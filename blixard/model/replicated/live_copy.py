@@ -72,7 +72,7 @@ class CancelLiveCopy(Value, frozen=True, tag="cancel_live_copy"):
     """Discards the copied disks, including the guest's writes to them.
 
     `settings` has the interfaces, security groups and volumes that a replaced VM can still get. It
-    is always UNSET before ACTIVITIES_LEVEL.
+    is always UNSET before level 22.
     """
 
     uuid: str

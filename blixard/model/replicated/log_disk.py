@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-SLOW_LOG_DISK_LEVEL = 23
-
 SLOW_FLUSH_MS = 1000
 """A disk is slow if a flush takes as long as the shortest election timeout."""
 RECOVERED_FLUSH_MS = 500

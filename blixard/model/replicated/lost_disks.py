@@ -6,8 +6,6 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 
-LOST_DISKS_LEVEL = 21
-
 
 class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
     """Gives up the lost root disk of the VM `uuid`, or the lost `volume` with that UUID.

@@ -21,8 +21,6 @@ VOTERS_MAX = 7
 """Maximum number of voters. Seven tolerate three failures, and more would slow every change."""
 MEMBER_ID_MAX = 2**53 - 1
 """The largest member ID. JSON parsers lose precision on larger integers."""
-REPLACEMENT_LEVEL = 23
-"""Feature level from which a host can replace a member, and each join scans the host's storage."""
 
 
 class WitnessRecord(Value, frozen=True):

@@ -7,8 +7,6 @@ from blixard.model.notification import Event, NotificationTargetSpec
 from blixard.model.problem import Problem
 from blixard.model.replicated.secret import Sealed
 
-NOTIFICATIONS_LEVEL = 20
-"""Feature level that adds notification targets."""
 TEXT_LENGTH_MAX = 1000
 """The number of characters to which the state truncates each text of an event."""
 

@@ -8,9 +8,6 @@ from blixard.model.base import Value
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated.secret import Sealed
 
-EMPTY_POOLS_LEVEL = 23
-"""Feature level from which nodes report an empty pool, and an administrator can accept it."""
-
 
 class PutPool(Value, frozen=True, tag="put_pool"):
     """Creates a pool with `id`, or changes a pool that is at `expect_revision`.

@@ -1,6 +1,6 @@
 """Defines the records of the replicated state, which `apply` writes and state snapshots store.
 
-A name such as PLATFORM_LEVEL is a feature level: a version of the state's rules, which the cluster
+A level is a feature level: a version of the state's rules, which the cluster
 activates once all nodes support it. The module `commands` defines the levels. A run permit is the
 exclusive right of one node to run a VM (a fencing token).
 
@@ -57,16 +57,16 @@ class VmReport(Value, frozen=True):
     `agent_connected` is UNSET if there is no guest agent. UNSET fields are not encoded, so older
     reports keep their encoding. `vcpus` and `memory_mib` are the running guest's values; UNSET if
     unknown. `saved` is True if the VM is stopped and its next start resumes from saved memory; it
-    is UNSET otherwise (always UNSET before SAVED_LEVEL).
+    is UNSET otherwise (always UNSET before level 8).
 
     `machine` is the running guest's versioned machine type, and `platform` is the CPU baseline that
-    it started with. Both are UNSET if unknown or absent (always UNSET before PLATFORM_LEVEL).
+    it started with. Both are UNSET if unknown or absent (always UNSET before level 9).
 
     `streaming` is True while the root disk reads its image over NBD. It is UNSET otherwise (always
-    UNSET before STREAMING_LEVEL).
+    UNSET before level 17).
 
     `cpu_model` is the value of `VmSpec.cpu_model` that the running guest started with, or UNSET.
-    `cpu` is UNSET if the guest has exactly its baseline's CPU, or before RUNNING_HARDWARE_LEVEL.
+    `cpu` is UNSET if the guest has exactly its baseline's CPU, or before level 21.
 
     Add no field: a 16th field, even if UNSET, widens the MessagePack header of every stored report.
     """
@@ -105,7 +105,7 @@ class Restoring(Value, frozen=True):
     `revision` is the revision of the VM being replaced; 0 for a new VM. `volumes` are the UUIDs of
     the volumes being replaced. `host_is_off` is True if the VM being replaced is on another node,
     and an operator has confirmed that this other host is off. It is UNSET otherwise (always UNSET
-    before INTEGRITY_LEVEL). `in_pools` is True if the disks were written into their pools, and
+    before level 13). `in_pools` is True if the disks were written into their pools, and
     UNSET if all files are in the data directory.
     """
 
@@ -149,7 +149,7 @@ class VmRecord(Value, frozen=True):
     the daemon next starts.
 
     `clone_of` is the UUID of the VM whose disk is being copied, and `cloning` has the details (from
-    CLONING_LEVEL on). Both are UNSET once the copy is complete. `restoring` is set only while the
+    level 11 on). Both are UNSET once the copy is complete. `restoring` is set only while the
     VM waits for its files from a backup.
 
     `platform` identifies the CPU baseline (a CPU model and a machine type) that the guest gets at a
@@ -165,7 +165,7 @@ class VmRecord(Value, frozen=True):
     UNSET if there is none.
 
     `disk_damage` lists the disks that failed their check; UNSET if there are none (always UNSET
-    before INTEGRITY_LEVEL).
+    before level 13).
 
     `armed_epoch` is the epoch of the run permit for which the VM's node has armed the VM; UNSET if
     it is disarmed. `failover_ages_ms` are the times of the VM's latest automatic failovers, as
@@ -182,11 +182,11 @@ class VmRecord(Value, frozen=True):
     if they are removed at once. `was_undeleted` is True or UNSET.
 
     `handover` and `failover_attempt` apply to one epoch only: read them through `current_handover`
-    and `current_attempt`. Both are always UNSET before NODE_HEALTH_LEVEL.
+    and `current_attempt`. Both are always UNSET before level 19.
 
     `live_change` is set until the node has applied a change. `awaited_addresses` are the changed
     addresses that the running guest has not leased yet. Both are always UNSET before
-    LIVE_CHANGES_LEVEL.
+    level 19.
 
     `drill` is set only for the temporary VM of a restore drill.
 
@@ -197,7 +197,7 @@ class VmRecord(Value, frozen=True):
 
     `firmware_state` is UNSET until the node has seen a TPM state or UEFI variables of the VM.
 
-    `recent_backups` is always UNSET before BACKUP_COVERAGE_LEVEL: read it through
+    `recent_backups` is always UNSET before level 21: read it through
     `blixard.state.backup.coverage.recent_backups`.
 
     `clone_target` is the node to which a new clone migrates before its first start. Until then, the
@@ -206,19 +206,19 @@ class VmRecord(Value, frozen=True):
     `live_copy` is set while the guest depends on the source of a live restore or a live import.
 
     `layout` is the machine layout that the VM's node last reported, or that the VM was created
-    with. It is always UNSET before LAYOUT_LEVEL.
+    with. It is always UNSET before level 22.
 
     `devices` are the host devices that are assigned to the VM on its node and on the target of its
     migration. Only `blixard.state.devices.assignments` writes this field and `releasing_devices`.
 
     `unexamined` is True while the node has yet to look for the disks, after a state restore or an
-    outage of their pool. It is UNSET otherwise (always UNSET before REPORT_CAUSES_LEVEL).
+    outage of their pool. It is UNSET otherwise (always UNSET before level 22).
 
     `root_epoch` is the epoch of the VM's last rebuild or return to another image. A replica of an
     earlier epoch has a former root disk.
 
     `captures` lists the disks that have capture markers, and `rollback` the disks that have gone
-    back in time. Both are always UNSET before ROLLBACKS_LEVEL.
+    back in time. Both are always UNSET before level 23.
     """
 
     name: str
@@ -581,10 +581,10 @@ class NodeRecord(Value, frozen=True):
     feature level that it supports; UNSET in records from before level 3. `image_sharing` is False
     if the node neither serves nor fetches images; otherwise UNSET. `silent_since_ms` is when the
     leader recorded the node as unreachable; UNSET while it is reachable. `offer` is the CPU and the
-    machine types that it can provide; UNSET if unknown (always UNSET before PLATFORM_LEVEL).
+    machine types that it can provide; UNSET if unknown (always UNSET before level 9).
     `nat_subnet` is the IPv4 subnet of the node's built-in network ``nat``. `mtus` maps each of the
     `networks` to its MTU, if the network's bridge existed when the node started. `nat_subnet` and
-    `mtus` are UNSET before ADDRESSES_LEVEL.
+    `mtus` are UNSET before level 9.
     """
 
     name: str
@@ -661,7 +661,7 @@ class TokenRecord(Value, frozen=True):
     `session` is set if the token is a browser session. `name` is then the user's name and need not
     be unique, and `secret_sha256` is empty until the sign-in link is redeemed.
 
-    `ca_sha256` identifies the CA that has issued a client certificate, from ISSUER_LEVEL on.
+    `ca_sha256` identifies the CA that has issued a client certificate, from level 22 on.
     """
 
     id: str
@@ -697,7 +697,7 @@ class ResultRecord(Value, frozen=True):
     """The stored outcome of a request ID, which makes a retry of the request idempotent.
 
     `digest` is the request's digest. `age_ms` is the value of the monotonic counter
-    `ClusterState.age_ms` when the outcome was stored; UNSET before CLOCKS_LEVEL.
+    `ClusterState.age_ms` when the outcome was stored; UNSET before level 8.
     """
 
     request_id: str

@@ -7,9 +7,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-ROLLBACKS_LEVEL = 23
-"""Feature level from which nodes write capture markers, and report rolled-back disks."""
-
 
 class MarkedDisk(Value, frozen=True):
     """A root disk or a volume, in the place where it has a capture marker.

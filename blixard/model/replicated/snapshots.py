@@ -26,7 +26,7 @@ class SnapshotRecord(Value, frozen=True):
     `disc` (name and version) and `disc_sha256` identify the image in the CD-ROM drive; UNSET if the
     drive is empty. A revert that restores the guest's memory needs that image too. `drivers` holds
     the same two values for the second CD-ROM drive. `vcpus` and `memory_mib` are the saved guest's
-    values; UNSET if the snapshot includes no memory, and before feature level 8 (TAKEN_LEVEL).
+    values; UNSET if the snapshot includes no memory, and before feature level 8.
     """
 
     name: str

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 
-STATE_CHECK_LEVEL = 21
-"""Feature level from which nodes compare digests of their state."""
-
 DIGESTS_KEPT = 2
 """A node also reports its previous digest, because other nodes may not have the newest yet."""
 

@@ -31,10 +31,6 @@ class ListMembersReply(Value, frozen=True):
     level: int = 0
 
 
-ROLE_DRY_RUN_LEVEL = 21
-"""An older leader would ignore `SetMemberRoleRequest.dry_run`, and change the role."""
-
-
 class SetMemberRoleRequest(Value, frozen=True):
     """`dry_run` runs the checks and returns the warnings, but changes nothing."""
 

@@ -31,11 +31,9 @@ from blixard.services.base.ownership import check_owner
 from blixard.services.base.reserved_names import check_reserved_names
 from blixard.services.base.resources import default_tenant, new_owner, policy_labels
 from blixard.services.base.revisions import check_revision
-from blixard.state import feature_levels
 from blixard.state.access import quotas
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.commands import COMMANDS
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
 from blixard.state.results import find_outcome
@@ -288,14 +286,11 @@ class CallContext(Struct, frozen=True, kw_only=True):
             method=self.call.method.key,
             age_ms=age_ms,
             seen_age_ms=seen_age_ms,
-            address=(self.call.address or UNSET)
-            if state.level >= c.CALLER_ADDRESS_LEVEL
-            else UNSET,
+            address=self.call.address or UNSET,
         )
 
     def _assign_tenants(self, body: c.Body) -> c.Body:
         """Return the command with each new resource assigned to its tenant."""
-        self.check_level(COMMANDS[type(body)].level)
         if not isinstance(body, c.CreateVm | c.ImportVm | c.CreateVolume):
             return body
         if isinstance(body, c.ImportVm) and body.vm.restoring and body.vm.restoring.backup:
@@ -327,12 +322,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
     def new_owner(self) -> str | UnsetType:
         """Return the tenant to store in a new resource's record; UNSET for the default tenant.
 
-        :raises BlixardError: if the caller must name a tenant, or a node does not support tenants.
+        :raises BlixardError: if the caller must name a tenant.
         """
-        tenant = stored(new_owner(self.call.principal, self._requested_tenant))
-        if tenant is not UNSET:
-            self.check_level(c.TENANTS_LEVEL)
-        return tenant
+        return stored(new_owner(self.call.principal, self._requested_tenant))
 
     def new_vm_owner(self, clone_of: str = "") -> str:
         """Return the tenant of a new VM.
@@ -341,11 +333,3 @@ class CallContext(Struct, frozen=True, kw_only=True):
         several tenants and named none.
         """
         return self._requested_tenant or ("" if clone_of else default_tenant(self.call.principal))
-
-    def check_level(self, level: int) -> None:
-        """Raise FAILED_PRECONDITION unless all nodes support `level`.
-
-        `level` is a feature level: a number that increases when a release adds features.
-        """
-        if reason := feature_levels.level_blocker(self.node_ctx.state, level):
-            raise BlixardError(Code.FAILED_PRECONDITION, reason)

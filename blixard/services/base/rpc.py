@@ -42,9 +42,6 @@ class Rpc(Generic[RequestT]):
     - `fields`: the rule for each field, used for validation and for the OpenAPI document. A field
       that accepts any value of its type needs no rule.
     - `check`: validates the rules that span several fields, after the rules in `fields`.
-    - `level`: the feature level (a number that increases with new releases) that every node must
-      support. The level is checked before the call is forwarded to another node, because an older
-      node would not understand the call.
     """
 
     request: type[RequestT]
@@ -52,4 +49,3 @@ class Rpc(Generic[RequestT]):
     fields: Mapping[str, Rule] = field(default_factory=dict)
     _: KW_ONLY
     check: Callable[[RequestT], object] | None = None
-    level: int = 0

@@ -21,7 +21,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken
-from blixard.model.tenant import DEFAULT, OWNERSHIP_LEVEL, SHARED, stored
+from blixard.model.tenant import DEFAULT, SHARED, stored
 from blixard.model.vm import DiskSpec
 from blixard.model.vm_recovery import RebuildVm
 from blixard.model.volume import MIB, VolumeRecord
@@ -30,6 +30,7 @@ from blixard.state.backup.live_copies import replaced_record
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_in
+from blixard.state.replay_levels import DEFAULT_QUOTA_LEVEL, OWNERSHIP_LEVEL, TAKEN_LEVEL
 from blixard.state.vm.tenant_transfer import transferred_images
 
 RuleResult = tuple[ClusterState, str]
@@ -110,7 +111,7 @@ def extra_limits(state: ClusterState, tenant: str) -> ExtraAmounts:
 
 def _effective_quota(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:
     quota = state.quotas.get(tenant)
-    if quota is None and level >= c.DEFAULT_QUOTA_LEVEL and tenant not in {DEFAULT, SHARED}:
+    if quota is None and level >= DEFAULT_QUOTA_LEVEL and tenant not in {DEFAULT, SHARED}:
         return state.quotas.get(DEFAULT_QUOTA_TENANT)
     return quota
 
@@ -293,7 +294,7 @@ def _added_usage_without_replicas(
             )
         case RebuildVm() if (vm := state.vms.get(body.uuid)) is not None:
             return vm.owner, Amounts(disk_mib=_ceil_mib(vm.disk_bytes))
-        case c.RevertVm() if level >= c.TAKEN_LEVEL and body.uuid in state.vms:
+        case c.RevertVm() if level >= TAKEN_LEVEL and body.uuid in state.vms:
             vm = state.vms[body.uuid]
             old_size, new_size = taken(vm), taken(vm, revert_to=body.snapshot)
             return vm.owner, Amounts(
@@ -323,7 +324,7 @@ def _vm_resources(vm: VmRecord, level: int) -> Taken:
     if level >= OWNERSHIP_LEVEL and (earlier := replaced_record(vm)):
         size, spec = taken(vm), earlier.spec
         return Taken(max(size.vcpus, spec.vcpus), max(size.memory_mib, spec.memory_mib))
-    return taken(vm) if level >= c.TAKEN_LEVEL else Taken(vm.spec.vcpus, vm.spec.memory_mib)
+    return taken(vm) if level >= TAKEN_LEVEL else Taken(vm.spec.vcpus, vm.spec.memory_mib)
 
 
 def _new_vm_usage(

@@ -13,6 +13,7 @@ from blixard.model.replicated.records import TokenRecord
 from blixard.state.access.sessions import without_sessions_of
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import FORGETTING_LEVEL, SESSIONS_LEVEL, TOKEN_NAMES_LEVEL
 
 ENDED_RETENTION_MS = 30 * 24 * 3600 * 1000
 """How long an expired or revoked token stays listed.
@@ -35,9 +36,9 @@ def create(
             Code.ALREADY_EXISTS, f"token {token.id} already exists: generate another ID", field="id"
         )
     others = list(state.tokens.values())  # Iterate only once: it is the most expensive step.
-    if command.level >= c.TOKEN_NAMES_LEVEL:
+    if command.level >= TOKEN_NAMES_LEVEL:
         check_name(others, token.name, state.clock_ms)
-    if command.level >= c.FORGETTING_LEVEL:
+    if command.level >= FORGETTING_LEVEL:
         state = _prune_ended(state, others, command.at_ms)
     return replace(state, tokens=state.tokens.insert(token.id, token)), token.id
 
@@ -89,8 +90,8 @@ def revoke(
     if token is None:
         raise Refused(Code.NOT_FOUND, f"there is no token {body.id}", field="id")
     token = replace(token, revoked=True)
-    if command.level >= c.FORGETTING_LEVEL:
+    if command.level >= FORGETTING_LEVEL:
         token = replace(token, expires_at_ms=command.at_ms)
-    if command.level >= c.SESSIONS_LEVEL:
+    if command.level >= SESSIONS_LEVEL:
         state = without_sessions_of(state, token.id)
     return replace(state, tokens=state.tokens.insert(token.id, token)), token.id

@@ -6,14 +6,13 @@ from collections.abc import Iterator
 
 from msgspec import UNSET
 
-from blixard.model.drill import DRILLS_LEVEL
-from blixard.model.live_copy import LIVE_COPY_LEVEL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, Action, Activity
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import DRILLS_LEVEL, LIVE_COPY_LEVEL
 
 _LEVELS = {Activity.DRILL: DRILLS_LEVEL, Activity.LIVE_COPY: LIVE_COPY_LEVEL}
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from blixard.model.pool import describe_pool
-from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.state.activities.kinds import CLONE_SOURCES, EXCLUSIVE, Action, Activity
 from blixard.state.activities.traits import changing_snapshots, pending_clones
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import moving_disk
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 
 
 def explain(state: ClusterState, vm: VmRecord, activity: Activity, action: Action) -> str:

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from blixard.model.ha import LeaseState
-from blixard.model.replicated.catch_up import CATCH_UP_LEVEL
 from blixard.state.activities.admissions import NODE_ADMISSIONS
 from blixard.state.activities.kinds import NodeAction, NodeActivity
 from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import CATCH_UP_LEVEL
 
 _OBSTACLES = {
     action: row.refusing(NodeActivity) + row.waits for action, row in NODE_ADMISSIONS.items()

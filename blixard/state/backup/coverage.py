@@ -12,14 +12,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.backup_coverage import BACKUP_COVERAGE_LEVEL, BackupCoverage, RecentBackup
+from blixard.model.backup_coverage import BackupCoverage, RecentBackup
 from blixard.model.operation import OperationKind
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
-from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import BACKUP_COVERAGE_LEVEL, OWNERSHIP_LEVEL
 from blixard.state.scope import ScopedState
 from blixard.state.tables import vms as vm_table
 

@@ -11,11 +11,11 @@ from blixard.model.operation import OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import BackupOperationRecord
 from blixard.model.replicated.records import VmRecord
-from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.state.backup.coverage import all_schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
+from blixard.state.replay_levels import OWNERSHIP_LEVEL
 from blixard.state.tables import vms as vm_table
 
 RESULTS_PER_VM = 12

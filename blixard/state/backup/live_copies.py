@@ -23,6 +23,7 @@ from blixard.state.activities.kinds import CHECKED_FIRST, Action, Resource
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import deletion_protection, lifecycle, permits, retention
 from blixard.state.vm.live_copy import backups_in_use
@@ -41,7 +42,7 @@ def check(state: ClusterState, body: c.Body) -> None:
             raise Refused(
                 Code.FAILED_PRECONDITION, message, field="backups", reason=Reason.LIVE_COPY
             )
-    if isinstance(body, DropPool | PutPool) and state.level >= c.ACTIVITIES_LEVEL:
+    if isinstance(body, DropPool | PutPool) and state.level >= ACTIVITIES_LEVEL:
         _check_pool(state, body)
 
 
@@ -113,7 +114,7 @@ def cancel(state: ClusterState, command: c.Command, body: CancelLiveCopy) -> Rul
     if body.settings is not UNSET:
         returning = retention.with_settings(state, returning, vm.name, body.settings)
         returning = replace(returning, platform=vm.platform)  # The earlier baseline may be gone.
-    is_placed = command.level >= c.ACTIVITIES_LEVEL
+    is_placed = command.level >= ACTIVITIES_LEVEL
     state, _ = lifecycle.create(state, command, c.CreateVm(vm=returning), is_placed=is_placed)
     state = restores.inherit_revisions(state, vm)
     returned = retention.with_known_damage(state, state.vms[vm.uuid], earlier)

@@ -11,6 +11,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.schedule import MESSAGE_MAX
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import OFFSITE_OPERATIONS_LEVEL
 
 RuleResult = tuple[ClusterState, str]
 
@@ -71,7 +72,7 @@ def end_run(state: ClusterState, command: c.Command, body: o.EndOffsiteRun) -> R
         result = body.result if awaited is UNSET else _combined(awaited, body.result)
         run = replace(run, failures=0, message="", succeeded_ms=run.began_ms, result=result)
         # The caller that waits for the next run would otherwise be told that nothing was done.
-        if record.requested_ms and state.level >= o.OFFSITE_OPERATIONS_LEVEL:
+        if record.requested_ms and state.level >= OFFSITE_OPERATIONS_LEVEL:
             record = replace(record, awaited=body.result)
     elif body.message:
         run = replace(run, failures=run.failures + 1, message=body.message[:MESSAGE_MAX])

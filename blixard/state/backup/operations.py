@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from blixard.model.backup_coverage import RecentBackup
 from blixard.model.errors import Code, Reason
-from blixard.model.offsite import OFFSITE_OPERATIONS_LEVEL
 from blixard.model.operation import ENDED, OperationKind, OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import (
@@ -21,9 +20,9 @@ from blixard.model.replicated.backup_operations import (
 )
 from blixard.state.backup import coverage, drills, events
 from blixard.state.cluster import ClusterState
-from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import OFFSITE_OPERATIONS_LEVEL
 
 RuleResult = tuple[ClusterState, str]
 _S = OperationState
@@ -46,8 +45,12 @@ def begin(state: ClusterState, command: c.Command, body: BeginBackupOperation) -
         raise Refused(Code.CONFLICT, f"operation ID {new.id} is already in use: try again")
     finished = [operation for operation in oldest_first(state) if operation.ended]
     if new.kind is OperationKind.OFFSITE_COPY:
-        if reason := level_blocker(state, OFFSITE_OPERATIONS_LEVEL):
-            raise Refused(Code.FAILED_PRECONDITION, reason)
+        if state.level < OFFSITE_OPERATIONS_LEVEL:
+            raise Refused(
+                Code.FAILED_PRECONDITION,
+                f"not all nodes support feature level {OFFSITE_OPERATIONS_LEVEL}: install this "
+                "version on each node first",
+            )
         for old in [run for run in finished if run.kind is new.kind][: 1 - OFFSITE_RUNS_RETAINED]:
             finished.remove(old)
             table = table.remove(old.id)

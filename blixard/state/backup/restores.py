@@ -11,9 +11,8 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
-from blixard.model.replicated.rollbacks import ROLLBACKS_LEVEL, Captures
+from blixard.model.replicated.rollbacks import Captures
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.state import failover
@@ -22,6 +21,7 @@ from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, LOST_DISKS_LEVEL, ROLLBACKS_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import clones, deletion_protection, generation_id, permits
@@ -162,7 +162,7 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
     """
     new = replace(state.vms[old.uuid], generation_uuid=old.generation_uuid)
     obsolete = None if old.location.pool in {"", new.location.pool} else old.location.pool
-    if obsolete is None and new.node == old.node and state.level >= c.ACTIVITIES_LEVEL:
+    if obsolete is None and new.node == old.node and state.level >= ACTIVITIES_LEVEL:
         # The node has yet to delete the copy that an earlier move or restore has left.
         obsolete = None if old.location.obsolete == new.location.pool else old.location.obsolete
     return vm_table.put(

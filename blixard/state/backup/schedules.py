@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import asdict, replace
 from rpds import HashTrieMap
 
-from blixard.model.backup_coverage import BACKUP_COVERAGE_LEVEL, RecentBackup
+from blixard.model.backup_coverage import RecentBackup
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
@@ -29,6 +29,7 @@ from blixard.state import notifications
 from blixard.state.backup import coverage
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import BACKUP_COVERAGE_LEVEL
 
 RuleResult = tuple[ClusterState, str]
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
-from blixard.model.replicated.descriptions import DESCRIPTIONS_LEVEL, Description
+from blixard.model.replicated.descriptions import Description
 from blixard.state.catch_up_status import is_settled, is_undecided, repeats_confirmed_record
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import DESCRIPTIONS_LEVEL
 
 
 def is_in_history(state: ClusterState, version: DataVersion) -> bool:

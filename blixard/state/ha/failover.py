@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode, LeaseState
-from blixard.model.replicated.commands import NODE_HEALTH_LEVEL
 from blixard.model.replicated.handover import FailoverAttempt
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
@@ -21,6 +20,7 @@ from blixard.state.ha import requirements
 from blixard.state.outcome import Refused
 from blixard.state.pools import ceph_clients
 from blixard.state.pools.failover import fencing_blocker, local_volume_blocker
+from blixard.state.replay_levels import NODE_HEALTH_LEVEL
 from blixard.state.tables import vms as vm_table
 
 FAILOVERS_KEPT = 4

@@ -21,6 +21,13 @@ from blixard.state.images import boot_traces
 from blixard.state.images.former_images import kept_images
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import (
+    CLOCKS_LEVEL,
+    IMAGE_NAMES_LEVEL,
+    MENDING_LEVEL,
+    QUIET_LEVEL,
+    SOURCE_LEVEL,
+)
 
 
 def check_importing_proposer(
@@ -54,7 +61,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
     image = body.image
     old = state.images.get(image.key)
     if old is None:
-        if command.level >= c.IMAGE_NAMES_LEVEL:
+        if command.level >= IMAGE_NAMES_LEVEL:
             _check_name_unused(state, image)
         created_at_ms = _creation_time_ms(state, command, image.name)
         image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
@@ -81,7 +88,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
         image = replace(
             old, metadata=image.metadata, holders=holders, tenant=tenant, manifest=manifest
         )
-        if command.level >= c.SOURCE_LEVEL and body.image.source is not UNSET:
+        if command.level >= SOURCE_LEVEL and body.image.source is not UNSET:
             image = replace(image, source=body.image.source)
         if body.image.is_iso:
             image = replace(image, is_iso=True)
@@ -95,7 +102,7 @@ def _creation_time_ms(state: ClusterState, command: c.Command, name: str) -> int
     A new version must sort after all existing versions of the same name, even if a wrong clock gave
     one of those versions a creation time in the future.
     """
-    newest = state.newest_image(name) if command.level >= c.CLOCKS_LEVEL else None
+    newest = state.newest_image(name) if command.level >= CLOCKS_LEVEL else None
     if newest is None or newest.created_at_ms <= state.clock_ms:
         return state.clock_ms
     return newest.created_at_ms + 1
@@ -114,7 +121,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
     same_content = [other for other in state.images.values() if other.sha256 == image.sha256]
     users = state.vms_using_image(image.sha256)
     if len(same_content) > 1:  # The content stays, so only VMs that use this name matter.
-        named = command.level >= c.IMAGE_NAMES_LEVEL
+        named = command.level >= IMAGE_NAMES_LEVEL
         users = [vm for vm in users if named and (key, image.sha256) in vm.images]
     if users:
         # Other tenants' VMs can use the same content. Do not name those VMs, because permission to
@@ -124,7 +131,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
         listed = (
             ", ".join(vm_names[:5]) + (" ..." if len(vm_names) > 5 else "") or "another tenant's"
         )
-        count = len(known if command.level >= c.QUIET_LEVEL else users)
+        count = len(known if command.level >= QUIET_LEVEL else users)
         if not count:
             raise Refused(
                 Code.FAILED_PRECONDITION, f"the content of image {key} is in use", field="name"
@@ -225,7 +232,7 @@ def report(
         )
     images = state.images
     for image in records:
-        if command.level >= c.MENDING_LEVEL and body.node not in image.holders:
+        if command.level >= MENDING_LEVEL and body.node not in image.holders:
             continue  # The replica was dropped concurrently.
         others = {*image.damaged_on} - {body.node}
         damaged = tuple(sorted(others | {body.node} if body.damaged else others)) or UNSET

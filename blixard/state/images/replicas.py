@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.image import Placing
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
@@ -25,6 +24,7 @@ from blixard.state.images.former_images import kept_images
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 from blixard.state.pools.failover import vms_covered_by
+from blixard.state.replay_levels import LOST_DISKS_LEVEL
 
 RuleResult = tuple[ClusterState, str]
 

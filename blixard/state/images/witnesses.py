@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord
+from blixard.state.replay_levels import WITNESSES_LEVEL
 
 WITNESSES_REQUIRED = 2
 """The number of witnesses that confirm a manifest."""
@@ -26,7 +27,7 @@ WITNESSES_REQUIRED = 2
 def with_witness(image: ImageRecord, command: c.Command, manifest: object) -> ImageRecord:
     """Return the record with the proposing node as a witness, if `manifest` matches the record."""
     known = image.witnesses or ()
-    counts = command.level >= c.WITNESSES_LEVEL and image.manifest and manifest == image.manifest
+    counts = command.level >= WITNESSES_LEVEL and image.manifest and manifest == image.manifest
     if not counts or command.proposer in known or len(known) >= WITNESSES_REQUIRED:
         return image
     return replace(image, witnesses=(*known, command.proposer))

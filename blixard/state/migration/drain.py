@@ -34,6 +34,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_message
 from blixard.state.outcome import Refused
 from blixard.state.placement import cordons
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from blixard.state.tables.operations import add, put
 
 RuleResult = tuple[ClusterState, str]
@@ -148,7 +149,7 @@ def vms_needing_step(state: ClusterState, node: str) -> list[VmRecord]:
         vm
         for vm in cordons.possibly_running_vms(state, node)
         if cordons.is_on(vm) and not vm.deleting
-        if not (vm.drill and state.level >= c.ACTIVITIES_LEVEL)
+        if not (vm.drill and state.level >= ACTIVITIES_LEVEL)
     ]
 
 

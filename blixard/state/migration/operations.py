@@ -41,6 +41,7 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, cordons
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import disks as pools
+from blixard.state.replay_levels import DATA_PATH_LEVEL, INTEGRITY_LEVEL, ONTO_REPLICA_LEVEL
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables import vms as vm_table
@@ -177,13 +178,13 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         progress=old.progress if body.progress is None else body.progress,
         arrived=old.arrived if body.arrived is None else body.arrived or UNSET,
     )
-    if body.data_path is not UNSET and command.level >= c.DATA_PATH_LEVEL:
+    if body.data_path is not UNSET and command.level >= DATA_PATH_LEVEL:
         new = replace(new, data_path=body.data_path)
-    if command.level >= c.ONTO_REPLICA_LEVEL:
+    if command.level >= ONTO_REPLICA_LEVEL:
         new = replace(new, replica=_replica_plan(old, body))
     if body.sends:
         new = replace(new, turn=old.turns + 1, sending=True, arrived=UNSET)
-        if command.level >= c.INTEGRITY_LEVEL:
+        if command.level >= INTEGRITY_LEVEL:
             new = replace(new, sent_at_ms=state.clock_ms)
     if new.state is not old.state or (body.arrived and old.arrived is not True):
         new = replace(new, since_ms=state.clock_ms)
@@ -193,7 +194,7 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         attempts = 0 if old.attempts is UNSET else old.attempts
         # A return to PREPARING counts as a failed attempt, with one exception: the migration starts
         # over to copy the complete disks, because it cannot reuse the replica on the target.
-        if body.replica is UNSET or command.level < c.ONTO_REPLICA_LEVEL:
+        if body.replica is UNSET or command.level < ONTO_REPLICA_LEVEL:
             new = replace(new, attempts=attempts + 1)
         new = replace(new, arrived=UNSET, sending=UNSET)
     if body.state is _S.COMPLETING:

@@ -10,6 +10,7 @@ from blixard.model.replicated.members import EnrolmentRecord, MemberRole
 from blixard.state.access.tokens import ENDED_RETENTION_MS
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import FORGETTING_LEVEL
 
 RuleResult = tuple[ClusterState, str]
 
@@ -38,7 +39,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> 
             "and promote them",
             field="role",
         )
-    if command.level >= c.FORGETTING_LEVEL:
+    if command.level >= FORGETTING_LEVEL:
         state = _prune_expired(state, command.at_ms)
     return _put(state, enrolment)
 

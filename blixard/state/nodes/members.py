@@ -13,16 +13,11 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import (
-    MEMBER_ID_MAX,
-    REPLACEMENT_LEVEL,
-    VOTERS_MAX,
-    MemberRecord,
-    MemberRole,
-)
+from blixard.model.replicated.members import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import enrolments, removal, replacement, witness
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import MEMBERS_LEVEL, REPLACEMENT_LEVEL
 from blixard.state.tables import vms as vm_table
 
 RuleResult = tuple[ClusterState, str]
@@ -31,7 +26,7 @@ RuleResult = tuple[ClusterState, str]
 def is_from_non_member(state: ClusterState, command: c.Command) -> bool:
     """Return whether the command's proposer is not, or is no longer, a member."""
     known = not state.members or command.proposer in state.members
-    return command.level >= c.MEMBERS_LEVEL and not known
+    return command.level >= MEMBERS_LEVEL and not known
 
 
 def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleResult:

@@ -9,6 +9,7 @@ from blixard.model.replicated import commands as c
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import witness
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import MEMBERS_LEVEL
 from blixard.state.tables import vms as vm_table
 
 
@@ -19,7 +20,7 @@ def initialise(
     if state.cluster_id:
         raise Refused(Code.ALREADY_EXISTS, f"this log belongs to cluster {state.cluster_id}")
     state = replace(state, cluster_id=body.cluster_id, result_window_ms=body.result_window_ms)
-    if command.level >= c.MEMBERS_LEVEL:
+    if command.level >= MEMBERS_LEVEL:
         state = replace(state, level=command.level)
     return state, body.cluster_id
 

@@ -11,7 +11,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.state import disk_moves as moves
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
@@ -22,6 +21,7 @@ from blixard.state.migration import operations
 from blixard.state.old_disk_return import return_from_removed_node
 from blixard.state.pools import records as pools
 from blixard.state.pools.disks import has_shared_disk
+from blixard.state.replay_levels import INTEGRITY_LEVEL
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.restore_pause import NOT_EXAMINED, DeclareLost
 from blixard.model.vm import VmState
@@ -25,6 +24,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.network.usage import has_networks_of
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import StoredDisk, disks_in, disks_of, problem_on, volume_disk
+from blixard.state.replay_levels import REPORT_CAUSES_LEVEL
 from blixard.state.replication.replicas import without_replica, without_replica_node
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.addresses import drop_unusable_addresses

@@ -11,10 +11,9 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.pool import DiskLocation
-from blixard.model.replicated.levels import REPORT_CAUSES_LEVEL
 from blixard.model.replicated.notifications import Notifications
 from blixard.model.replicated.records import VmRecord
-from blixard.model.restore_pause import NOT_EXAMINED, RESTORE_PAUSE_LEVEL
+from blixard.model.restore_pause import NOT_EXAMINED
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
@@ -22,6 +21,7 @@ from blixard.state.feature_levels import with_level
 from blixard.state.nodes.force_new_cluster import revoke_all_tokens
 from blixard.state.nodes.restore_pause import new_pause
 from blixard.state.nodes.site_losses import without_pool
+from blixard.state.replay_levels import REPORT_CAUSES_LEVEL, RESTORE_PAUSE_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.lost_disks import assume_all_created
 

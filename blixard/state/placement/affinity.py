@@ -18,11 +18,12 @@ from msgspec import UNSET, UnsetType
 from blixard.model.errors import Code
 from blixard.model.operation import PlanRecord, StepState
 from blixard.model.placement import PlacementSpec
-from blixard.model.replicated.commands import PLACEMENT_LEVEL, Command
+from blixard.model.replicated.commands import Command
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.affinity_groups import Group
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import PLACEMENT_LEVEL
 
 NAMES_SHOWN = 3
 _UNCONSTRAINED = PlacementSpec()

@@ -26,6 +26,7 @@ from blixard.state.ha import pool_reservation, reservation
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.pools import disks as pools
+from blixard.state.replay_levels import NODE_HEALTH_LEVEL, PLACEMENT_LEVEL
 from blixard.state.scope import ScopedState
 
 RuleResult = tuple[ClusterState, str]
@@ -104,7 +105,7 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
 
 def warnings(before: ClusterState, after: ClusterState, body: c.Body) -> tuple[str, ...]:
     """Return the capacity limits that a command exceeds, if the limits are not enforced."""
-    if before.placement_rules.enforced or before.level < c.PLACEMENT_LEVEL:
+    if before.placement_rules.enforced or before.level < PLACEMENT_LEVEL:
         return ()
     return tuple(reason for reason, _ in _exceeded_limits(before, after, body))
 
@@ -262,7 +263,7 @@ def _pool_reserve_shortages(
     """
     old = state.vms.get(vm.uuid)
     source = old.node if old is not None and old.node != node else ""
-    if state.level < c.NODE_HEALTH_LEVEL or source in state.cordons or (source and vm.home == node):
+    if state.level < NODE_HEALTH_LEVEL or source in state.cordons or (source and vm.home == node):
         return
     before = free_capacity(state)
     after = before | {node: pool_reservation.subtract(before[node], growth)}

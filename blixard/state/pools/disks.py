@@ -9,12 +9,12 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.pool import DiskLocation, PoolRecord, describe_pool
-from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.pools import DiskRef
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import POOL_FENCING_LEVEL
 
 NOT_EXAMINED = "the node has not examined the pool yet"
 NOT_VERIFIED = "no other node has seen the file that this node wrote: mount the same export there"

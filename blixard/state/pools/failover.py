@@ -12,7 +12,6 @@ from msgspec import UNSET
 
 from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing
-from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmSpec, VmState
@@ -21,6 +20,7 @@ from blixard.state.network.usage import has_networks_of
 from blixard.state.pools.disks import access_blocker, disks_of
 from blixard.state.pools.fencing import is_remote, mount_of, takeover_blocker, verdict
 from blixard.state.pools.locks import describe_lock_expiry, shared_pools_of
+from blixard.state.replay_levels import POOL_FENCING_LEVEL
 
 _CHECKPOINT = "shared"
 

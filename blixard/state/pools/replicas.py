@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.pool import PoolRecord
-from blixard.model.replicated.commands import POOL_REPLICAS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, disks_of, problem_on
+from blixard.state.replay_levels import POOL_REPLICAS_LEVEL
 from blixard.state.tables import vms as vm_table
 
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Container
 from functools import partial
 
-from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord
+from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeState
 from blixard.state.activities import node_activities, vm_activities
 from blixard.state.activities.kinds import Activity, NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, OLD_DISK_RETURN_LEVEL
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 from blixard.state.vm.verification import corrupt_disks, needs_other_copies

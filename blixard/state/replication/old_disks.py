@@ -17,8 +17,6 @@ from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import (
-    OLD_DISK_RETURN_LEVEL,
-    SHARED_SPLIT_BRAIN_LEVEL,
     DeleteOldDisk,
     OldDiskOrigin,
     OldDiskRecord,
@@ -33,6 +31,11 @@ from blixard.state.indexes.on_demand import awaited_roots, occupied_uuids
 from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_of
+from blixard.state.replay_levels import (
+    ACTIVITIES_LEVEL,
+    OLD_DISK_RETURN_LEVEL,
+    SHARED_SPLIT_BRAIN_LEVEL,
+)
 from blixard.state.replication.old_disk_contents import ROOT, disk_name
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.verification import lasting_verdict
@@ -80,7 +83,7 @@ def record_old_disk(
 
 def _replaced_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
     """Return the UUIDs of the volumes that a restore has yet to delete on the VM's node."""
-    if state.level < c.ACTIVITIES_LEVEL or not vm.restoring or vm.restoring.host_is_off:
+    if state.level < ACTIVITIES_LEVEL or not vm.restoring or vm.restoring.host_is_off:
         return ()
     return vm.restoring.volumes
 
@@ -101,7 +104,7 @@ def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
     data_at_ms = unreachable_since(state, vm.node) or state.clock_ms
     # A replica is never newer than its source, whatever the clocks of the nodes say.
     data_at_ms = max(data_at_ms, 0, *(replica.taken_at_ms for replica in vm.kept_standbys))
-    is_partial = state.level >= c.ACTIVITIES_LEVEL and vm_activities.has_partial_disks(state, vm)
+    is_partial = state.level >= ACTIVITIES_LEVEL and vm_activities.has_partial_disks(state, vm)
     # The node may have the backup's volumes, but still the root disk from before the restore.
     may_be_mixed = vm.restoring and vm.restoring.backup and _replaced_volumes(state, vm)
     return OldDiskOrigin(

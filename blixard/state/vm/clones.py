@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.model.volume import VolumeState
@@ -22,6 +21,7 @@ from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, CLONE_SOURCES, Action
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, LOST_DISKS_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 
@@ -138,7 +138,7 @@ def check_source(state: ClusterState, clone: VmRecord, tenant: str | UnsetType =
         else cloning_blocker(state, source, cloning)
     ):
         raise Refused(Code.CONFLICT, reason, field="clone_of")
-    if state.level >= c.ACTIVITIES_LEVEL and _has_outgrown(source, clone):
+    if state.level >= ACTIVITIES_LEVEL and _has_outgrown(source, clone):
         message = f"a disk of VM {source.name} was resized concurrently"
         raise Refused(Code.CONFLICT, message, field="clone_of")
     if source.node != clone.node:

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
-from blixard.model.vm_recovery import FAILOVER_CLEANUP_LEVEL
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import FAILOVER_CLEANUP_LEVEL
 
 
 def after_failover(state: ClusterState, vm: VmRecord, spec: VmSpec) -> dict[str, str] | UnsetType:

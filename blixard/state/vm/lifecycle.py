@@ -14,8 +14,6 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.image import EMPTY_BASE_SHA256
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.live_changes import LIVE_CHANGES_LEVEL
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
@@ -32,6 +30,16 @@ from blixard.state.network import usage as networks
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
 from blixard.state.pools.disks import after_new_request
+from blixard.state.replay_levels import (
+    ADDRESSES_LEVEL,
+    FIELD_CHANGE_LEVELS,
+    IMAGE_NAMES_LEVEL,
+    INSTALLATION_LEVEL,
+    LIVE_CHANGES_LEVEL,
+    LOST_DISKS_LEVEL,
+    TAKEN_LEVEL,
+    USER_DATA_LEVEL,
+)
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import (
     addresses,
@@ -83,12 +91,12 @@ def create(
             "'blixard vm deleted' lists",
         )
     has_empty_base = (vm.image, vm.image_sha256) == ("", EMPTY_BASE_SHA256)
-    needs_image = not has_empty_base or command.level < c.INSTALLATION_LEVEL
+    needs_image = not has_empty_base or command.level < INSTALLATION_LEVEL
     if needs_image and state.image_by_content(vm.image_sha256) is None:
         raise Refused(
             Code.CONFLICT, f"image {vm.image} was deleted concurrently", field="spec.image"
         )
-    if command.level >= c.IMAGE_NAMES_LEVEL:
+    if command.level >= IMAGE_NAMES_LEVEL:
         images.check_image_references(state, None, vm)
     _check_fits(state, vm.node, vm.spec)
     # Otherwise a disk determines the node.
@@ -104,7 +112,7 @@ def create(
     state = platforms.ensure_for_new_vm(state, command, body.platform, vm.platform)
     if state.last_network_number:
         networks.check(state, vm, None)
-    if command.level >= c.ADDRESSES_LEVEL:
+    if command.level >= ADDRESSES_LEVEL:
         addresses.check(state, vm, ())
     security_groups.check_vm(state, vm, None)
     state, vm = attach_volumes(state, None, generation_id.renewed(state, vm), body.volumes)
@@ -149,7 +157,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     nics_changed = body.spec.nics != vm.spec.nics
     if nics_changed and command.level >= macs.UNIQUE_LEVEL:
         macs.check_unique(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
-    if nics_changed and command.level >= c.ADDRESSES_LEVEL:
+    if nics_changed and command.level >= ADDRESSES_LEVEL:
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
     if nics_changed:
         forwards.check(state, vm.spec.nics, body.spec.nics)
@@ -170,7 +178,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if body.spec.pool != vm.spec.pool:
         changed = replace(changed, root_location=after_new_request(vm.root_location, command.level))
     disc_changed = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
-    if disc_changed and command.level >= c.IMAGE_NAMES_LEVEL:
+    if disc_changed and command.level >= IMAGE_NAMES_LEVEL:
         images.check_image_references(state, vm, changed)
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
@@ -179,7 +187,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if body.platform is not UNSET:
         changed = _with_platform(state, vm, changed, body.platform)
     _check_activities(state, vm, changed, body)
-    if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
+    if command.level >= TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
         # The node may be starting the guest with the old spec and not have reported it yet. Until
         # the next report, count the old vCPUs and memory as in use.
         old_size = taken(vm)
@@ -228,7 +236,7 @@ def _check_activities(
 
 
 def _new_user_data(vm: VmRecord, command: c.Command, given: Sealed | None) -> Sealed | UnsetType:
-    if command.level < c.USER_DATA_LEVEL:
+    if command.level < USER_DATA_LEVEL:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"cannot change on an existing VM: delete {vm.name} and create it again",
@@ -264,7 +272,7 @@ def _is_immutable(field: Field, vm: VmRecord, command: c.Command, body: c.Change
 
     A command can change `disk_mib` only if it also sets `disk_bytes`.
     """
-    if max(field.since_level, field.changes_from_level) > command.level or (
+    if FIELD_CHANGE_LEVELS.get(field.name, 1) > command.level or (
         field.name == "disk_mib" and not body.disk_bytes
     ):
         return True

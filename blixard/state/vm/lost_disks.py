@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.disk_damage import MISSING
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL, ReplaceLostDisk
+from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.model.volume import VolumeRecord, VolumeReport
@@ -26,6 +26,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, access_blocker, root_disk, volume_disk
+from blixard.state.replay_levels import LOST_DISKS_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, firmware_state, generation_id, permits, rollbacks
 from blixard.state.vm.disk_damage import describe_damage, known_damage

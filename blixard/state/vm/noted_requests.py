@@ -9,11 +9,11 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from blixard.model.replicated.catch_up import CATCH_UP_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_fields import differing
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import CATCH_UP_LEVEL
 
 DELETION = "deletion"
 LABEL_PREFIX = "label "

@@ -9,7 +9,6 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model.deleted_vm import RETAINED_SNAPSHOTS_LEVEL
 from blixard.model.errors import Code
 from blixard.model.machine_layout import with_new_macs
 from blixard.model.replicated import commands as c
@@ -25,9 +24,10 @@ from blixard.model.replicated.live_copy import ReturningSettings
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
-from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL, RecoveryRecord
+from blixard.model.vm_recovery import RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import RETAINED_DAMAGE_LEVEL, RETAINED_SNAPSHOTS_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 from blixard.state.vm.verification import lasting_verdict

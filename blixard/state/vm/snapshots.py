@@ -26,6 +26,12 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import memory_snapshot_blocker, pool_that_drops_snapshots
 from blixard.state.pools.disks import disks_of
+from blixard.state.replay_levels import (
+    IMAGE_NAMES_LEVEL,
+    SNAPSHOT_DISKS_LEVEL,
+    SNAPSHOT_MIGRATION_LEVEL,
+    TAKEN_LEVEL,
+)
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import generation_id, permits
 from blixard.state.vm.clones import (
@@ -59,12 +65,12 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
             field="snapshot",
         )
     vm_activities.check(state, vm, Action.TAKE_SNAPSHOT, ignoring=CHECKED_FIRST)
-    if command.level < c.SNAPSHOT_DISKS_LEVEL:
+    if command.level < SNAPSHOT_DISKS_LEVEL:
         _check_no_pending_move(state, vm)
     _check_drivers(state, vm, disk_only=body.disk_only is True)
     if reason := saved_memory_blocker(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
-    if vm.spec.tpm and command.level < c.SNAPSHOT_MIGRATION_LEVEL:
+    if vm.spec.tpm and command.level < SNAPSHOT_MIGRATION_LEVEL:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} has a TPM, whose keys a snapshot would not hold: export the VM instead",
@@ -90,7 +96,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
         after=vm.power_generation,
         created_at_ms=state.clock_ms,
     )
-    if command.level >= c.IMAGE_NAMES_LEVEL and vm.cdrom_sha256 is not UNSET:
+    if command.level >= IMAGE_NAMES_LEVEL and vm.cdrom_sha256 is not UNSET:
         new = replace(new, disc=vm.spec.cdrom, disc_sha256=vm.cdrom_sha256)
     if vm.drivers_sha256 is not UNSET:
         new = replace(new, drivers=(vm.spec.drivers, vm.drivers_sha256))
@@ -183,7 +189,7 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
         raise Refused(Code.CONFLICT, f"snapshot {old.name} is {old.state}, not {body.seen}")
     if not body.gone:
         new = body.snapshot
-        if command.level >= c.TAKEN_LEVEL and new.memory and old.state is SnapshotState.CREATING:
+        if command.level >= TAKEN_LEVEL and new.memory and old.state is SnapshotState.CREATING:
             size = taken(vm)
             new = replace(new, vcpus=size.vcpus, memory_mib=size.memory_mib)
         return _put(state, _with_snapshot(vm, new))
@@ -200,7 +206,7 @@ def volume_change_blocker(state: ClusterState, vm: VmRecord, spec: VmSpec, level
     """
     if not vm.kept_snapshots or _attachments(vm.spec) == _attachments(spec):
         return ""
-    if level < c.SNAPSHOT_DISKS_LEVEL:
+    if level < SNAPSHOT_DISKS_LEVEL:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         return (
             f"VM {vm.name} has the snapshots {names}, which include its volumes: delete the "

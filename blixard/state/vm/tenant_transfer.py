@@ -13,11 +13,12 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated.commands import ChangeVm
 from blixard.model.replicated.records import ImageRecord, VmRecord
-from blixard.model.tenant import OWNERSHIP_LEVEL, SHARED, stored
+from blixard.model.tenant import SHARED, stored
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, CLONE_SOURCES, Action, Activity
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import OWNERSHIP_LEVEL
 from blixard.state.vm import backup_transfers
 
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LiveChange
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state.activities import vm_activities
@@ -20,6 +19,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.indexes.volumes import held_volumes
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import access_blocker, after_new_request
+from blixard.state.replay_levels import LOST_DISKS_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import deletion_protection, permits, rollbacks, volume_moves
 from blixard.state.vm.detached_volumes import without_reattached

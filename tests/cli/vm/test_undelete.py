@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.model.deleted_vm import RETAINED_SNAPSHOTS_LEVEL
+from blixard.state.replay_levels import RETAINED_SNAPSHOTS_LEVEL
 from blixard.state.vm.retention import retained_snapshots
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode

@@ -15,6 +15,7 @@ from blixard.reconcile.images import steps as s
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 from blixard.state.images import witnesses
+from blixard.state.replay_levels import WITNESSES_LEVEL
 from tests.reconcile.images.test_steps import prefetch
 from tests.reconcile.interleavings import (
     FORGED,
@@ -112,14 +113,14 @@ def apply_all(state: ClusterState, level: int, *commands: tuple[str, c.Body]) ->
 
 def test_older_levels_have_no_witnesses(empty: ClusterState) -> None:
     commands = ("n1", put("n1", OLD, witnesses=("n2", "n3"))), ("n2", hold("n2", OLD))
-    state = apply_all(empty, c.WITNESSES_LEVEL - 1, *commands)
+    state = apply_all(empty, WITNESSES_LEVEL - 1, *commands)
     assert state.images["tiny:1"].witnesses is UNSET
     # An old image keeps its manifest and collects witnesses after the upgrade.
     state = apply_all(
-        state, c.WITNESSES_LEVEL, ("n1", put("n1", GENUINE, "0")), ("n2", hold("n2", OLD))
+        state, WITNESSES_LEVEL, ("n1", put("n1", GENUINE, "0")), ("n2", hold("n2", OLD))
     )
     request = s.build_fetch_request(state, "n3", SHA, Priority.BOOT)
     assert (request.manifest_digest, request.is_confirmed) == (OLD, False)
-    state = apply_all(state, c.WITNESSES_LEVEL, ("n3", hold("n3", OLD)), ("n1", hold("n1", OLD)))
+    state = apply_all(state, WITNESSES_LEVEL, ("n3", hold("n3", OLD)), ("n1", hold("n1", OLD)))
     assert state.images["tiny:1"].witnesses == ("n2", "n3")
     assert s.build_fetch_request(state, "n1", SHA, Priority.BOOT).is_confirmed

@@ -7,7 +7,6 @@ from datetime import UTC
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.backup_coverage import BACKUP_COVERAGE_LEVEL
 from blixard.model.drill import DrillResult, DrillSchedule
 from blixard.model.replicated import commands as c
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, EndRun, PutSchedule
@@ -16,6 +15,7 @@ from blixard.state.apply import apply
 from blixard.state.backup.coverage import recent_backups
 from blixard.state.backup.drills import with_result
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import BACKUP_COVERAGE_LEVEL
 from tests.state.placement.test_cordons import cluster, record
 
 DAY_MS = 86_400_000

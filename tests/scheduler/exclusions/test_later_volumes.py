@@ -16,6 +16,7 @@ from blixard.model.vm import DesiredState, Power, SnapshotState, VmSpec
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.failover import record_after_failover
+from blixard.state.replay_levels import SNAPSHOT_DISKS_LEVEL
 from blixard.state.vm.snapshots import volume_change_blocker
 from tests.scheduler.exclusions.features import attach, take_snapshot
 from tests.scheduler.exclusions.scenario import NAME, Scenario
@@ -36,7 +37,7 @@ def test_only_the_later_volume_can_be_detached(s: Scenario) -> None:
         with pytest.raises(BlixardError, match="include volume data"):
             s.update(disks=disks)
     assert volume_change_blocker(
-        s.state, s.vm, replace(s.vm.spec, disks=(data,)), c.SNAPSHOT_DISKS_LEVEL - 1
+        s.state, s.vm, replace(s.vm.spec, disks=(data,)), SNAPSHOT_DISKS_LEVEL - 1
     )
     s.update(disks=(data,))
     assert s.vm.snapshot_scopes is UNSET

@@ -13,6 +13,7 @@ from blixard.model.ha import HaMode
 from blixard.model.replicated import commands as c
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.services.views.ha import host_loss
+from blixard.state.replay_levels import NODE_HEALTH_LEVEL
 from blixard.state.scope import Scope
 from tests.scheduler.ha.test_coverage import planned, refusal
 from tests.support.clusters.ha_model import HaCluster
@@ -34,7 +35,7 @@ def test_last_node_with_room_keeps_it(cluster: HaCluster) -> None:
     grown = replace(cluster.vm("small").spec, memory_mib=1500)
     change = c.ChangeVm(uuid="small", expect_revision=1, spec=grown)
     assert cluster.propose(change).code is Code.RESOURCE_EXHAUSTED
-    cluster.state = replace(cluster.state, level=c.NODE_HEALTH_LEVEL - 1)
+    cluster.state = replace(cluster.state, level=NODE_HEALTH_LEVEL - 1)
     assert cluster.propose(change).code is None
 
 

@@ -21,6 +21,7 @@ from blixard.scheduler.placement import replica_warnings
 from blixard.services.replication.last_copies import check_before_leaving
 from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import INTEGRITY_LEVEL
 from blixard.state.scope import Scope
 from blixard.state.tables import vms as vm_table
 from tests.state.migration.test_operations import VM, refused, told
@@ -54,7 +55,7 @@ def test_a_removal_needs_data_lost_for_the_last_copy(state: ClusterState, failur
     assert "the last copy of VM web1" in outcome.message, "the replica on n2 is older"
     assert told(state, removal("n2")).vms[VM].kept_standbys == (NEWER,)
     assert told(state, removal("n3", data_lost=True)).vms[VM].kept_standbys == (OLDER,)
-    told(replace(state, level=c.INTEGRITY_LEVEL - 1), removal("n3"))  # older logs replay as before
+    told(replace(state, level=INTEGRITY_LEVEL - 1), removal("n3"))  # older logs replay as before
 
 
 def test_replica_on_an_unreachable_node_is_no_substitute(state: ClusterState) -> None:

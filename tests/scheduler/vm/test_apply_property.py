@@ -181,7 +181,7 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
     if desired.state is DesiredState.ABSENT:
         assert actual.after is None
     elif (record := after.vm("web1")) is not None:
-        defaults = {row.name: row.empty for row in SETTINGS if row.since_level >= c.HARDWARE_LEVEL}
+        defaults = {row.name: row.empty for row in SETTINGS}
         shown = defaults | yaml.safe_load(vm_yaml(actual.after))  # default hardware is not shown
         for row in FIELDS:
             if row.name not in {"user_data", "nics", "disks", "placement", "protect"}:

@@ -18,6 +18,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.services.audit.merge import merge_events
+from blixard.state.replay_levels import TELLING_LEVEL
 from tests.services.audit.test_audit import events
 from tests.services.two_nodes import Pair, pair
 from tests.support.clusters.in_process_node import InProcessNode
@@ -151,7 +152,7 @@ async def test_events_of_older_feature_levels_keep_their_old_format(
 ) -> None:
     body = c.PutQuota(quota=QuotaRecord(tenant="acme", limits=Amounts(vms=2)))
     command = c.Command(
-        level=c.TELLING_LEVEL - 1, at_ms=node.state.clock_ms, proposer="n1", body=body
+        level=TELLING_LEVEL - 1, at_ms=node.state.clock_ms, proposer="n1", body=body
     )
     await node.node.consensus.propose(c.encode(command))
     last = (await events(node))[-1]

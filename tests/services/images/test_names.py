@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
+from blixard.state.replay_levels import IMAGE_NAMES_LEVEL
 from tests.support.clusters.in_process_node import InProcessNode
 
 
@@ -15,7 +16,7 @@ async def test_apply_is_refused_if_the_image_name_now_has_other_content(
 ) -> None:
     await node.apply("old", image="tiny:1")
     tiny = node.state.images["tiny:1"]
-    old_rules = c.IMAGE_NAMES_LEVEL - 1
+    old_rules = IMAGE_NAMES_LEVEL - 1
     for number, body in enumerate(
         (
             c.PutImage(image=replace(tiny, version="2")),

@@ -12,16 +12,17 @@ from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemS
 from blixard.state.access.sessions import SESSIONS_PER_USER_MAX
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import SESSIONS_LEVEL
 
 
 class Tokens:
     """A state to which commands are applied at the time `now_ms`."""
 
     def __init__(self) -> None:
-        self.state, self.now_ms = ClusterState(level=c.SESSIONS_LEVEL), 1000
+        self.state, self.now_ms = ClusterState(level=SESSIONS_LEVEL), 1000
 
     def apply(self, body: c.Body) -> Code | None:
-        command = c.Command(level=c.SESSIONS_LEVEL, at_ms=self.now_ms, proposer="n1", body=body)
+        command = c.Command(level=SESSIONS_LEVEL, at_ms=self.now_ms, proposer="n1", body=body)
         self.state, outcome = apply(self.state, command)
         return outcome.code
 

@@ -12,8 +12,9 @@ from blixard.model.replicated.records import TokenRecord
 from blixard.state.access.tokens import ENDED_RETENTION_MS
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import FORGETTING_LEVEL
 
-LEVEL = c.FORGETTING_LEVEL
+LEVEL = FORGETTING_LEVEL
 
 
 def run(state: ClusterState, at_ms: int, *bodies: c.Body, level: int = LEVEL) -> ClusterState:

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.recovery_point import PointKind
-from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.live_copy import CancelLiveCopy
 from blixard.scheduler.replication.old_disk_return import plan_return, return_advice
 from blixard.state.activities.kinds import Activity
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from blixard.state.replication.last_copies import is_needed, vms_with_last_replica_on
 from blixard.state.replication.recovery_points import recorded_points
 from tests.state.activities.situations import Situation

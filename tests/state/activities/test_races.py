@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.pool import DiskLocation
-from blixard.model.replicated.levels import ACTIVITIES_LEVEL
 from blixard.model.replicated.records import Cloning
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import VolumeState
@@ -14,6 +13,7 @@ from blixard.state.activities.kinds import Action, Activity
 from blixard.state.activities.vm_activities import blocker
 from blixard.state.backup.restores import inherit_revisions
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from blixard.state.vm.clones import check_source
 from tests.state.activities.situations import Situation
 

@@ -20,6 +20,7 @@ from blixard.model.replicated.live_copy import (
 from blixard.model.replicated.pools import DropPool, PutPool
 from blixard.model.replicated.records import VmReport
 from blixard.state.backup.live_copies import as_replaced
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from tests.support.clusters.records import accepted, nas, refusal, state_with, vm, volume
 
 COPY = LiveCopy("copy", LiveCopyStatus(), {"store": "nas", "backup": "b1"}, volumes=("data",))
@@ -80,8 +81,8 @@ def test_backup_is_in_use_until_the_cancellation(
 )
 def test_pool_with_the_replaced_disks_stays_on_the_node(body: c.Body, code: Code | None) -> None:
     web = vm(live_copy=replace(COPY, replaced=ReplacedVm(b"", pool="nas")))
-    assert refusal(state_with(web, level=c.ACTIVITIES_LEVEL), body) is code
-    assert refusal(state_with(web, level=c.ACTIVITIES_LEVEL - 1), body) is None
+    assert refusal(state_with(web, level=ACTIVITIES_LEVEL), body) is code
+    assert refusal(state_with(web, level=ACTIVITIES_LEVEL - 1), body) is None
     assert refusal(state_with(vm()), body) is None
 
 

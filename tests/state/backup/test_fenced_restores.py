@@ -17,6 +17,7 @@ from blixard.services.authz.actions import command_actions
 from blixard.services.replication.fencing import Fence
 from blixard.state.backup.restores import remove_replaced_vm
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from tests.state.migration.test_operations import (
     TO_TARGET,
     VM,
@@ -75,7 +76,7 @@ def test_old_node_loses_the_run_permit_and_keeps_its_disks(state: ClusterState) 
 
 def test_old_disk_gets_the_volumes_that_a_pending_restore_replaces(state: ClusterState) -> None:
     pending = Restoring(id="first", store="nas", backup="b", volumes=("v-old",))
-    state = replace(with_vm(told(state, SILENT), restoring=pending), level=c.ACTIVITIES_LEVEL)
+    state = replace(with_vm(told(state, SILENT), restoring=pending), level=ACTIVITIES_LEVEL)
     (old,) = remove_replaced_vm(state, restore(state)).old_disks.values()
     assert old.volumes == {"v-old": "replaced-v-old", "v-data": "data"}
     assert old.is_damaged

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.placement import PlacementRules, PlacementSpec
 from blixard.model.pool import PoolMount
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.handover import CancelHandover
+from blixard.state.replay_levels import POOL_FENCING_LEVEL
 from tests.state.ha.test_fencing_guards import (
     AFTER_EXPIRY,
     ARMED,
@@ -34,8 +34,8 @@ def test_rbd_disk_fails_over_only_with_a_record_of_its_clients() -> None:
 
 def test_unsafe_pool_counts_from_its_feature_level() -> None:
     state = state_with(SHARED_VM, EXPIRED, with_safe_fencing(nas(), PoolMount("nfs")))
-    assert refusal(replace(state, level=c.POOL_FENCING_LEVEL), AFTER_EXPIRY) is Code.CONFLICT
-    assert refusal(replace(state, level=c.POOL_FENCING_LEVEL - 1), AFTER_EXPIRY) is None
+    assert refusal(replace(state, level=POOL_FENCING_LEVEL), AFTER_EXPIRY) is Code.CONFLICT
+    assert refusal(replace(state, level=POOL_FENCING_LEVEL - 1), AFTER_EXPIRY) is None
 
 
 def test_confirmed_manual_handover_counts_as_fencing() -> None:

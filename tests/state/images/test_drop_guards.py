@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
-from blixard.model.replicated.lost_disks import LOST_DISKS_LEVEL
 from blixard.state.images.replicas import drop_blocker, is_used_on
+from blixard.state.replay_levels import LOST_DISKS_LEVEL
 from tests.support.clusters.records import NODES, ON_NAS, SHA, state_with, vm
 
 

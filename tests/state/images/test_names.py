@@ -13,6 +13,7 @@ from blixard.services.views import records as views
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import IMAGE_NAMES_LEVEL
 from tests.state.test_apply import SHA, image, vm
 
 OTHER = "cd" * 32
@@ -20,14 +21,12 @@ DISC = "ef" * 32
 
 
 def propose(
-    state: ClusterState, body: c.Body, level: int = c.IMAGE_NAMES_LEVEL
+    state: ClusterState, body: c.Body, level: int = IMAGE_NAMES_LEVEL
 ) -> tuple[ClusterState, Outcome]:
     return apply(state, c.Command(level=level, at_ms=1, proposer="n1", body=body))
 
 
-def apply_all(
-    state: ClusterState, *bodies: c.Body, level: int = c.IMAGE_NAMES_LEVEL
-) -> ClusterState:
+def apply_all(state: ClusterState, *bodies: c.Body, level: int = IMAGE_NAMES_LEVEL) -> ClusterState:
     for body in bodies:
         state, outcome = propose(state, body, level)
         assert outcome.code is None, outcome
@@ -110,12 +109,12 @@ def test_clone_keeps_the_image_name_of_its_source_in_use(named: ClusterState) ->
 
 def test_deleted_name_that_a_vm_still_uses_cannot_get_other_content(named: ClusterState) -> None:
     """Older feature levels allowed such a name to be deleted."""
-    state = apply_all(named, drop("1"), level=c.IMAGE_NAMES_LEVEL - 1)
+    state = apply_all(named, drop("1"), level=IMAGE_NAMES_LEVEL - 1)
     _, outcome = propose(state, c.PutImage(image=image("1", OTHER)))
     assert (outcome.code, outcome.field) == (Code.ALREADY_EXISTS, "version")
     assert "VM web1 uses an image tiny:1" in outcome.message
     assert "tiny:1" in apply_all(state, c.PutImage(image=image("1"))).images
-    apply_all(state, c.PutImage(image=image("1", OTHER)), level=c.IMAGE_NAMES_LEVEL - 1)
+    apply_all(state, c.PutImage(image=image("1", OTHER)), level=IMAGE_NAMES_LEVEL - 1)
 
 
 @pytest.mark.parametrize("after", [(), (c.PutImage(image=image("1", OTHER)),)], ids=["gone", "new"])

@@ -17,6 +17,7 @@ from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import matching_selector
+from blixard.state.replay_levels import PLACING_LEVEL
 from tests.state.test_apply import SHA, WINDOW_MS, image, vm
 
 NODES = ("n1", "n2", "n3")
@@ -32,7 +33,7 @@ def tell(state: ClusterState, node: str, body: c.Body, at_ms: int = 1) -> Cluste
 def propose(
     state: ClusterState, node: str, body: c.Body, at_ms: int = 1
 ) -> tuple[ClusterState, Outcome]:
-    return apply(state, c.Command(level=c.PLACING_LEVEL, at_ms=at_ms, proposer=node, body=body))
+    return apply(state, c.Command(level=PLACING_LEVEL, at_ms=at_ms, proposer=node, body=body))
 
 
 def hold(node: str, manifest: str = "") -> c.HoldImage:

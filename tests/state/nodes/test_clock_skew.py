@@ -13,6 +13,7 @@ from blixard.model.syntax import request_id as ids
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import CLOCKS_LEVEL
 from blixard.state.results import FUTURE_SLACK_MS, earliest_accepted_ms
 
 MINUTE, HOUR, DAY = 60_000, 3_600_000, 86_400_000
@@ -33,7 +34,7 @@ class Log:
         self, body: c.Body, at_ms: int, *, age_ms: int = 0, request_id: str = ""
     ) -> c.Command:
         """Return a command as proposed at clock time `at_ms`, when the state is `age_ms` old."""
-        new = self.level >= c.CLOCKS_LEVEL
+        new = self.level >= CLOCKS_LEVEL
         return c.Command(
             level=self.level,
             at_ms=at_ms,
@@ -136,7 +137,7 @@ def test_concurrent_requests_are_all_accepted_after_an_idle_period() -> None:
 
 @pytest.mark.parametrize("in_flight", [True, False])
 def test_log_whose_clock_is_hours_ahead_recovers_with_the_new_level(in_flight: bool) -> None:
-    log = Log(c.CLOCKS_LEVEL - 1)
+    log = Log(CLOCKS_LEVEL - 1)
     lost = log.request(NOW)
     assert log.submit(lost).code is Code.NOT_FOUND
     for hours in range(4):  # a leader whose clock is a day ahead
@@ -144,8 +145,8 @@ def test_log_whose_clock_is_hours_ahead_recovers_with_the_new_level(in_flight: b
     now = NOW + 4 * HOUR
     assert log.submit(log.request(now)).field == "request_id", "older levels keep this defect"
     old = log.request(now)
-    log.state = replace(log.state, level=c.CLOCKS_LEVEL)
-    log.level = c.CLOCKS_LEVEL
+    log.state = replace(log.state, level=CLOCKS_LEVEL)
+    log.level = CLOCKS_LEVEL
     if in_flight:  # proposed before the level was activated
         log.submit(old)
     assert log.submit(log.request(now + 1, age_ms=1)).code is Code.NOT_FOUND

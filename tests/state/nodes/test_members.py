@@ -20,8 +20,9 @@ from blixard.model.volume import VolumeRecord
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import MEMBERS_LEVEL
 
-LEVEL = c.MEMBERS_LEVEL
+LEVEL = MEMBERS_LEVEL
 HOUR_MS = 3_600_000
 VOTER, LEARNER = MemberRole.VOTER, MemberRole.LEARNER
 

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.pool import DiskLocation
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.state.nodes import removal
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import INTEGRITY_LEVEL
 from tests.support.clusters.records import (
     ON_NAS,
     RUNNING,
@@ -52,9 +52,9 @@ def test_return_to_an_old_disk_is_announced_as_data_loss() -> None:
 
 
 def test_last_replica_counts_as_data_loss_from_its_feature_level() -> None:
-    state = state_with(vm(standbys=(replica(),)), unreachable("n1"), level=c.INTEGRITY_LEVEL)
+    state = state_with(vm(standbys=(replica(),)), unreachable("n1"), level=INTEGRITY_LEVEL)
     assert "web" in removal.removal_blocker(state, "n2")
-    assert not removal.removal_blocker(replace(state, level=c.INTEGRITY_LEVEL - 1), "n2")
+    assert not removal.removal_blocker(replace(state, level=INTEGRITY_LEVEL - 1), "n2")
 
 
 def test_only_shared_volumes_outlive_their_node() -> None:

@@ -10,11 +10,12 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcRecord, BmcSettings, BmcState
 from blixard.model.replicated.catch_up import CatchUpRecord
 from blixard.model.replicated.descriptions import SharedRecords
-from blixard.model.replicated.members import REPLACEMENT_LEVEL, WitnessRecord
+from blixard.model.replicated.members import WitnessRecord
 from blixard.model.replicated.secret import Sealed
 from blixard.state import codec
 from blixard.state.catch_up_status import needs_scan
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import REPLACEMENT_LEVEL
 from blixard.state.tables import vms as vm_table
 from tests.state.nodes.test_members import VOTER, admit, founded, refused, run, token, with_data
 

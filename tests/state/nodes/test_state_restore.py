@@ -9,12 +9,7 @@ import pytest
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
-from blixard.model.restore_pause import (
-    INCARNATIONS_LEVEL,
-    RESTORE_PAUSE_LEVEL,
-    PrepareRestoredState,
-    SetRestorePause,
-)
+from blixard.model.restore_pause import PrepareRestoredState, SetRestorePause
 from blixard.state import codec
 from blixard.state.apply import ApplyResult, apply
 from blixard.state.cluster import ClusterState
@@ -22,6 +17,7 @@ from blixard.state.feature_levels import with_level
 from blixard.state.nodes.state_backup import pack, unpack
 from blixard.state.nodes.state_restore import EPOCH_MARGIN, restored
 from blixard.state.pools.disks import disks_of
+from blixard.state.replay_levels import RESTORE_PAUSE_LEVEL
 
 HISTORY = Path(__file__).parents[1] / "recorded-history-20.txt"
 
@@ -105,10 +101,8 @@ def test_rehearsal_is_isolated_for_good(backups: dict[str, ClusterState]) -> Non
 def test_restore_of_etcd_repeats_no_work(backups: dict[str, ClusterState]) -> None:
     for backup in backups.values():
         body = PrepareRestoredState(state_at_ms=backup.clock_ms)
-        command = c.Command(
-            level=INCARNATIONS_LEVEL, at_ms=backup.clock_ms + 1, proposer="n1", body=body
-        )
-        applied = apply(with_level(backup, INCARNATIONS_LEVEL), command).state
+        command = c.Command(level=22, at_ms=backup.clock_ms + 1, proposer="n1", body=body)
+        applied = apply(with_level(backup, 22), command).state
         state = codec.decode(codec.encode(applied))
         assert not pending_work(state)
         assert state.restore_pause == restored(backup).restore_pause

@@ -17,6 +17,9 @@ from blixard.state.feature_levels import common_level
 from blixard.state.nodes.force_new_cluster import with_single_member
 from tests.state.nodes.test_members import LEARNER, VOTER, admit, founded, refused, run, token
 
+FIRST_LEVEL = 15
+"""The first feature level with witnesses."""
+
 
 def voters(count: int) -> ClusterState:
     state = founded()
@@ -27,7 +30,7 @@ def voters(count: int) -> ClusterState:
 
 def witness(name: str = "w", *, enrolment: str = "w", number: int = 9) -> c.AdmitMember:
     body = admit(number, enrolment, LEARNER if enrolment == "learner" else VOTER, name=name)
-    record = WitnessRecord(version="1", level=c.HA_LEVEL)
+    record = WitnessRecord(version="1", level=FIRST_LEVEL)
     return replace(body, member=replace(body.member, witness=record))
 
 
@@ -54,7 +57,7 @@ def test_second_witness_and_non_voting_witness_are_refused() -> None:
 
 
 def test_witness_cannot_take_the_name_of_a_node_that_disaster_recovery_kept() -> None:
-    state = run(voters(3), describe("n3", c.HA_LEVEL), proposer="n3")
+    state = run(voters(3), describe("n3", FIRST_LEVEL), proposer="n3")
     state = run(with_single_member(state, "n1", 1), token("a", VOTER), admit(12, "a", VOTER))
     assert "records of a node n3" in refused(run(state, token("w", VOTER)), witness("n3")).message
 
@@ -70,10 +73,10 @@ def test_hosts_can_be_replaced_but_the_witness_is_never_the_only_voter() -> None
 def test_witness_reports_its_feature_level_without_becoming_a_node() -> None:
     state = run(voters(2), witness())
     for name in ("n1", "n2"):
-        state = run(state, describe(name, c.HA_LEVEL + 1), proposer=name)
-    assert common_level(state) == c.HA_LEVEL
-    state = run(state, describe("w", c.HA_LEVEL + 1), proposer="w")
-    assert common_level(state) == c.HA_LEVEL + 1
+        state = run(state, describe(name, FIRST_LEVEL + 1), proposer=name)
+    assert common_level(state) == FIRST_LEVEL
+    state = run(state, describe("w", FIRST_LEVEL + 1), proposer="w")
+    assert common_level(state) == FIRST_LEVEL + 1
     assert set(state.nodes) == {"n1", "n2"}
 
 

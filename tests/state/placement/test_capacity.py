@@ -27,6 +27,7 @@ from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec, VmState
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 from blixard.state.placement import capacity
+from blixard.state.replay_levels import PLACEMENT_LEVEL
 
 S = OperationState
 SHA = "ab" * 32
@@ -262,7 +263,7 @@ def test_nothing_is_refused_if_capacity_is_not_enforced() -> None:
     state = apply_all(empty(enforced=False), c.CreateVm(vm=vm("a", 1500)))
     assert capacity.capacity_blocker(state, "n1", state.vms["a"]).endswith("VM a needs 1598")
     strict = empty()
-    _, outcome = propose(strict, c.CreateVm(vm=vm("a", 1500)), level=c.PLACEMENT_LEVEL - 1)
+    _, outcome = propose(strict, c.CreateVm(vm=vm("a", 1500)), level=PLACEMENT_LEVEL - 1)
     assert outcome.code is None, "the rules of older commands do not change"
 
 
@@ -325,19 +326,19 @@ def test_node_can_report_only_its_own_disk() -> None:
 @pytest.mark.parametrize("memory_mib", [1536, 800])
 def test_upgrade_sets_overcommit_high_enough_for_existing_vms(memory_mib: int) -> None:
     """This includes a node with less memory than the default reservation for the host."""
-    state = replace(empty(), level=c.PLACEMENT_LEVEL - 1)
-    here = replace(node("n1"), memory_mib=memory_mib, level=c.PLACEMENT_LEVEL)
+    state = replace(empty(), level=PLACEMENT_LEVEL - 1)
+    here = replace(node("n1"), memory_mib=memory_mib, level=PLACEMENT_LEVEL)
     state = replace(state, nodes=state.nodes.remove("n2").insert("n1", here))
     off = {"power": Power.STOPPED, "power_generation": 0}
     for name in "abcd":
         create = c.CreateVm(vm=vm(name, 700, vcpus=6, **({} if name == "a" else off)))
         state, outcome = propose(state, create, level=state.level)
         assert outcome.code is None, outcome
-    body = c.ActivateLevel(level=c.PLACEMENT_LEVEL)
+    body = c.ActivateLevel(level=PLACEMENT_LEVEL)
     state, _ = propose(state, body, level=state.level)
     rules = state.placement_rules
     assert not rules.enforced
-    assert (rules.cpus_per_mille, state.level) == (24_000, c.PLACEMENT_LEVEL)
+    assert (rules.cpus_per_mille, state.level) == (24_000, PLACEMENT_LEVEL)
     state = apply_all(state, c.SetPlacementRules(rules=replace(rules, enforced=True)))
     for name in "bcd":
         state = apply_all(
@@ -357,5 +358,5 @@ def test_upgrade_sets_overcommit_high_enough_for_existing_vms(memory_mib: int) -
 
 
 def test_upgrade_of_an_empty_cluster_keeps_the_default_ratios() -> None:
-    state = replace(empty(), level=c.PLACEMENT_LEVEL - 1)
+    state = replace(empty(), level=PLACEMENT_LEVEL - 1)
     assert capacity.initial_rules(state) == PlacementRules(enforced=False)

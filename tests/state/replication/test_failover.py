@@ -26,6 +26,7 @@ from blixard.state import codec
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import fence_old_node
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, INTEGRITY_LEVEL
 from blixard.state.replication import old_disks
 from blixard.state.scope import Scope
 from blixard.state.tables import vms as vm_table
@@ -233,7 +234,7 @@ def test_only_a_stopped_vm_stays_stopped(
 
 def test_cluster_with_older_nodes_gets_a_command_that_they_can_read(state: ClusterState) -> None:
     off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
-    older = replace(off, level=c.INTEGRITY_LEVEL - 1)
+    older = replace(off, level=INTEGRITY_LEVEL - 1)
     assert (planned(older).body.stays_off, planned(older).summary.starts) == (UNSET, True)
     cordoned = replace(told(state, c.CordonNode(node="n3")), level=older.level)
     assert "blixard node uncordon n3" in failover_error(cordoned, force=True)
@@ -301,9 +302,7 @@ def test_failover_fails_a_migration_and_keeps_every_complete_disk(
 
 
 def test_former_source_sets_aside_a_volume_that_stays_on_the_target(state: ClusterState) -> None:
-    state = replace(
-        advance_through(told(state, begin(state)), *TO_TARGET), level=c.ACTIVITIES_LEVEL
-    )
+    state = replace(advance_through(told(state, begin(state)), *TO_TARGET), level=ACTIVITIES_LEVEL)
     after = fence_old_node(state, state.vms[VM], ["data"], "failed over")
     kept = {old.node: sorted(old.volumes.values()) for old in after.old_disks.values()}
     assert kept == {"n1": ["data", "late"], "n2": ["data"]}

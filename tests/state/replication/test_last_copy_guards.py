@@ -11,8 +11,8 @@ from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.restore_pause import RestorePause
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import VmState
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL
 from blixard.model.volume import VolumeReport, VolumeState
+from blixard.state.replay_levels import OLD_DISK_RETURN_LEVEL
 from blixard.state.replication import last_copies
 from tests.support.clusters.records import (
     ROOT_DAMAGE,

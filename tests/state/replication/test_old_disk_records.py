@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.live_copy import LiveCopyStatus
-from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, DeleteOldDisk
+from blixard.model.vm_recovery import DeleteOldDisk
+from blixard.state.replay_levels import ACTIVITIES_LEVEL, OLD_DISK_RETURN_LEVEL
 from blixard.state.replication import old_disks
 from tests.support.clusters.records import (
     NOW_MS,
@@ -119,7 +119,7 @@ def test_data_is_given_up_only_on_request_and_then_stays_given_up() -> None:
     ("fields", "level"),
     [
         ({"disk_damage": ROOT_DAMAGE}, OLD_DISK_RETURN_LEVEL),
-        ({"live_copy": LiveCopy("copy", LiveCopyStatus())}, c.ACTIVITIES_LEVEL),
+        ({"live_copy": LiveCopy("copy", LiveCopyStatus())}, ACTIVITIES_LEVEL),
     ],
 )
 def test_damaged_and_partial_disks_are_marked_from_their_feature_level(

@@ -14,6 +14,7 @@ from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.removal import without_node
+from blixard.state.replay_levels import ADDRESSES_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses
 from tests.scheduler.vm.test_nics import IMAGE, vm
@@ -45,7 +46,7 @@ def refused(state: ClusterState, body: c.Body, proposer: str = "n1") -> Outcome:
 
 
 def _command(body: c.Body, proposer: str) -> c.Command:
-    return c.Command(level=c.ADDRESSES_LEVEL, at_ms=1, proposer=proposer, body=body)
+    return c.Command(level=ADDRESSES_LEVEL, at_ms=1, proposer=proposer, body=body)
 
 
 def node(name: str, subnet: str = SUBNET) -> c.PutNode:

@@ -8,7 +8,6 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.deleted_vm import RETAINED_SNAPSHOTS_LEVEL
 from blixard.model.drill import DrillOrigin
 from blixard.model.errors import Code
 from blixard.model.live_copy import LiveCopyStatus
@@ -25,7 +24,7 @@ from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord, SnapshotScope
 from blixard.model.vm import SnapshotState
-from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL
+from blixard.state.replay_levels import RETAINED_DAMAGE_LEVEL, RETAINED_SNAPSHOTS_LEVEL
 from blixard.state.vm import retention
 from tests.support.clusters.records import (
     NOW_MS,

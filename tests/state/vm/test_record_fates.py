@@ -42,11 +42,12 @@ from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, Snap
 from blixard.model.standby import StandbyRecord
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, Power, PowerAction, SnapshotState, VmSpec, VmState
-from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL, RecoveryRecord
+from blixard.model.vm_recovery import RecoveryRecord
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import RETAINED_DAMAGE_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.disk_damage import known_damage
 from tests.support.devices import cards

@@ -14,6 +14,7 @@ from blixard.model.vm import Power, PowerAction, SnapshotState, VmState
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import SNAPSHOT_MIGRATION_LEVEL
 from blixard.state.tables import vms as vm_table
 from tests.state.test_apply import base, command, refused, run, vm
 
@@ -56,7 +57,7 @@ def taken(requested: ClusterState) -> ClusterState:
 def test_vm_with_a_tpm_needs_the_feature_level(requested: ClusterState) -> None:
     record = requested.vms["u1"]
     with_tpm = vm_table.put(requested, replace(record, spec=replace(record.spec, tpm=True)))
-    second, level = command(create("s2", revision=2)), c.SNAPSHOT_MIGRATION_LEVEL
+    second, level = command(create("s2", revision=2)), SNAPSHOT_MIGRATION_LEVEL
     _, outcome = apply(replace(with_tpm, level=level - 1), replace(second, level=level - 1))
     assert "TPM" in outcome.message
     state, _ = apply(replace(with_tpm, level=level), replace(second, level=level))
