@@ -20,12 +20,10 @@ from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
 from blixard.foreign_vms import detect, sparse_upload, tar_headers, upload
 from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import invalid
 from blixard.model.formats import vm_archive
 
 _DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", ".img"})
-_UNKNOWN_ENCODING = ("is not a tar archive", "is no tar archive")
-"""How versions up to 0.17.0 refuse a sparse body. Their error has no reason."""
 
 
 class _Source(NamedTuple):
@@ -64,14 +62,14 @@ class Packing:
 
 
 class SparsePacking:
-    """An upload body without zeros. `plain` is the same body for a daemon of an older version."""
+    """An upload body without zeros."""
 
     def __init__(self, plain: Body) -> None:
-        self.plain = plain
+        self._plain = plain
 
     async def __call__(self) -> AsyncIterator[bytes]:
         yield sparse_upload.MAGIC
-        async for data in self.plain():
+        async for data in self._plain():
             records = sparse_upload.encode(data)
             for start in range(0, len(records), CHUNK_BYTES):
                 yield records[start : start + CHUNK_BYTES]
@@ -122,13 +120,6 @@ async def body_of(
         return packing if dry_run else SparsePacking(packing)
 
     return await in_thread(pack)
-
-
-def fallback_body(body: Body, error: BlixardError) -> Body | None:
-    """Return the body for a second attempt, if the daemon does not know the encoding of `body`."""
-    if isinstance(body, SparsePacking) and error.code is Code.INVALID_ARGUMENT:
-        return body.plain if any(text in error.message for text in _UNKNOWN_ENCODING) else None
-    return None
 
 
 def _archive_members(archive: Slice) -> dict[str, Slice]:

@@ -79,8 +79,7 @@ class _Changes:
     """Waits for changes of the cluster state with the streaming API method Watch.
 
     While there is no stream, `wait` returns after the interval, so the command is polled. There is
-    no stream in three cases: the cluster is unavailable, a policy denies Watch, or the daemon is
-    older than 0.12.0.
+    no stream if the cluster is unavailable, or if a policy denies Watch.
     """
 
     def __init__(self, session: Session, interval: float) -> None:

@@ -191,10 +191,8 @@ async def _preview_removal(session: Session, arguments: dict[str, Any]) -> None:
     if arguments["data_lost"]:
         try:
             reply = await client.remove_member(name, data_lost=True, dry_run=True)
-        except BlixardError:  # The cluster is older, or the removal itself reports the obstacle.
-            vms = ", ".join(vm.spec.name for vm in await client.list_vms(node=name))
-            if vms:
-                arguments["losses"] = f", and delete those of {vms} that have no other copy"
+        except BlixardError:  # the removal itself reports any obstacle
+            arguments["losses"] = ", and delete the VMs and volumes that have no other copy"
         else:
             if deleted := _name_records(reply.deleted_vms, reply.deleted_volumes):
                 arguments["losses"] = f", and delete {deleted}"
@@ -251,16 +249,12 @@ async def remove(
     uuids = {vm.uuid for vm in node_vms}
     kept = [vm for vm in await session.client.list_vms() if vm.uuid in uuids] if node_vms else []
     kept_names = [vm.spec.name for vm in kept]
-    # The reply of an older cluster names no records.
-    deleted_vms = list(reply.deleted_vms) or sorted(
-        {vm.spec.name for vm in node_vms} - {*kept_names}
-    )
     lists = {
         "kept": kept_names,
-        "deleted_vms": deleted_vms,
+        "deleted_vms": list(reply.deleted_vms),
         "deleted_volumes": list(reply.deleted_volumes),
     }
-    deleted = _name_records(deleted_vms, reply.deleted_volumes)
+    deleted = _name_records(reply.deleted_vms, reply.deleted_volumes)
     session.show_result(
         {"name": name, "removed": True} | {key: names for key, names in lists.items() if names},
         _REMOVED_MESSAGE.format(name=name),

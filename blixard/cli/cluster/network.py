@@ -14,7 +14,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.model.base import Value
 from blixard.model.cluster import Node
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import invalid
 from blixard.model.network import VXLAN_PORT, Network, NetworkSpec
 from blixard.model.syntax.subnet import hosts_address
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK
@@ -208,12 +208,7 @@ async def list_(session: Session) -> None:
         blixard network list
     """
     nodes = (await session.client.nodes()).nodes
-    try:
-        cluster_networks = await session.client.networks()
-    except BlixardError as error:
-        if error.code is not Code.NOT_FOUND:  # an older node does not have the method
-            raise
-        cluster_networks = ()
+    cluster_networks = await session.client.networks()
     networks = _collect(nodes, {network.spec.name: network.spec for network in cluster_networks})
     session.show_list(networks, [network.name for network in networks], lambda: _table(networks))
 

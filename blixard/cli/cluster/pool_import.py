@@ -83,7 +83,7 @@ async def report_existing_disks(session: Session, pool: str, nodes: list[str]) -
     found: dict[str, UnusedData] = {}
 
     async def ask(node: str) -> None:
-        with suppress(BlixardError):  # The pool exists, and an older node lacks the list.
+        with suppress(BlixardError):  # The pool exists, even if a node is unreachable.
             entries = (await session.client.unused_data(node=node, pool=pool)).entries
             found.update({e.id: e for e in entries if e.kind is UnusedKind.OTHER_CLUSTER})
 

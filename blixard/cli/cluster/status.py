@@ -49,7 +49,7 @@ async def status(
     try:
         async with asyncio.timeout(ELECTION_SECONDS if lacks_quorum else None):
             cluster = await session.client.status()
-        members = await _list_members(session)
+        members = (await session.client.members()).members
     except TimeoutError:
         failure = "the node has no leader: it is partitioned, or the cluster has lost quorum"
     except BlixardError as error:
@@ -84,20 +84,9 @@ async def _list_problems(session: Session) -> tuple[ListProblemsReply | None, st
     """Return the problems and their count, or None and the reason why they are unknown."""
     try:
         reply = await session.client.problems()
-    except BlixardError as error:  # the daemon is starting or too old, or a policy forbids the call
-        is_old = error.code in {Code.UNSUPPORTED, Code.NOT_FOUND}
-        return None, "unknown: " + ("the daemon is older than 0.14.0" if is_old else error.message)
+    except BlixardError as error:  # the daemon is starting, or a policy forbids the call
+        return None, f"unknown: {error.message}"
     return reply, count_problems(reply)
-
-
-async def _list_members(session: Session) -> tuple[Member, ...]:
-    """Return the members, or an empty tuple if the daemon does not support listing them."""
-    try:
-        return (await session.client.members()).members
-    except BlixardError as error:
-        if error.code is not Code.UNSUPPORTED:
-            raise
-        return ()
 
 
 @command("version")

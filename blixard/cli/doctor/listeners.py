@@ -15,7 +15,6 @@ _BLIXARD_PROGRAMS = (
     "blixard.daemon",
     "blixard.images.mover",
     "blixard.dataplane.tunnel",
-    "blixard.tunnels",
 )
 
 

@@ -216,14 +216,4 @@ async def _resolve_id(session: Session, reference: str) -> str:
 
 
 async def _all_operations(session: Session, **filters: Any) -> tuple[Operation, ...]:
-    """List the operations of all kinds that the daemon knows."""
-    for with_offsite in (True, False):
-        try:
-            return await session.client.operations(
-                **filters, with_backups=True, with_offsite=with_offsite
-            )
-        except BlixardError as error:
-            # A daemon of an older version rejects a field that it does not know.
-            if error.code is not Code.INVALID_ARGUMENT:
-                raise
-    return await session.client.operations(**filters)
+    return await session.client.operations(**filters, with_backups=True, with_offsite=True)

@@ -53,5 +53,5 @@ async def top(
     if reply.missing_nodes:
         session.print_note(
             f"blixard: warning: no usage from {', '.join(reply.missing_nodes)}: a node reports "
-            "none while it is unreachable or runs a version before 0.12.0"
+            "none while it is unreachable"
         )

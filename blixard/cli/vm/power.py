@@ -217,7 +217,7 @@ async def delete(
             require_tenant(f"VM {name}", (await session.client.vm(name)).tenant, if_tenant)
         vm = await session.client.delete_vm(name, force=force)
         await wait_for_vm(session, vm, WaitCondition.ABSENT, wait, wait_timeout)
-        # The deletion has succeeded, even if an older daemon or a policy refuses this list.
+        # The deletion has succeeded, even if a policy refuses this list.
         with suppress(BlixardError):
             retained.update(old.uuid for old in await session.client.deleted_vms(name=name))
         return vm

@@ -14,8 +14,7 @@ from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping
 from blixard.cli.views.records import vm_details, vm_table
-from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Vm, VmState
+from blixard.model.vm import Vm
 
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
@@ -62,9 +61,5 @@ async def show(session: Session, name: Name) -> None:
 
 
 def _lacks_backup_schedule(vm: Vm) -> bool:
-    if vm.drill or vm.status.state is VmState.DELETING:
-        return False
-    if vm.status.backup is None:  # An empty list would suggest that all VMs are backed up.
-        message = "--no-backup-schedule needs version 0.17.0 or later on the nodes"
-        raise BlixardError(Code.FAILED_PRECONDITION, message)
-    return not vm.status.backup.scheduled
+    # A drill's VM and a VM that is being deleted have no backup status.
+    return vm.status.backup is not None and not vm.status.backup.scheduled

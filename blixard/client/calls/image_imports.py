@@ -17,7 +17,7 @@ from blixard.client.calls.base import Calls
 from blixard.client.upload import FileBody, Progress, StreamBody
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import RESUMED_BYTES_MIN, CatalogEntry, Image, ImageFormat
+from blixard.model.image import RESUMED_BYTES_MIN, CatalogEntry, ImageFormat
 from blixard.model.syntax import checksums
 
 OnStep = Callable[[str, int, int], None]
@@ -182,7 +182,6 @@ class ImageImportCalls(Calls):
         request = replace(request, sha256=sha256, checksum=checksum)
         async with aclosing(self._stream_items(request, r.ImportProgress)) as items:
             async for item in items:
-                _require_verified_checksum(item.image, checksum)
                 yield item
 
     async def _upload(
@@ -209,16 +208,14 @@ class ImageImportCalls(Calls):
         # Ignore polling errors: the upload itself reports any problem with the node.
         poll_task = spawn(poll_progress(), name="poll upload progress", on_failure=lambda _: None)
         try:
-            reply = await self._upload_call(request, r.ImageReply, body_then_signal)
+            return await self._upload_call(request, r.ImageReply, body_then_signal)
         finally:
             await cancel_and_wait(poll_task)
-        _require_verified_checksum(reply.image, request.checksum)
-        return reply
 
     async def _remote_upload_state(self, name: str, version: str) -> r.GetVmImageUploadReply | None:
         """Return the state of an upload on the node.
 
-        Return None if the node does not report the state, as with an older daemon.
+        Return None if the node does not report the state, as when a policy forbids the call.
         """
         try:
             request = r.GetVmImageUploadRequest(name=name, version=version)
@@ -230,10 +227,7 @@ class ImageImportCalls(Calls):
 
 
 def _checksum_fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
-    """Return the values for the request's fields `sha256` and `checksum`.
-
-    A lone SHA-256 always goes into `sha256`, because older daemons read only that field.
-    """
+    """Return the values for the request's fields `sha256` and `checksum`."""
     from_sha256 = checksums.parse(sha256, file_name, "sha256")
     if checksums.is_url(checksum):
         return from_sha256.sha256 or from_sha256.sha512, checksum
@@ -244,18 +238,3 @@ def _checksum_fields(sha256: str, checksum: str, file_name: str) -> tuple[str, s
             from_checksum.sha256 or from_checksum.sha512,
         )
     return (from_sha256 or from_checksum).sha256, (from_sha256 or from_checksum).sha512
-
-
-def _require_verified_checksum(image: Image | None, checksum: str) -> None:
-    """Raise an error if the daemon imported an image without verifying its SHA-512.
-
-    An older daemon does not know the field `checksum`, and gRPC silently drops unknown fields. Such
-    a daemon is recognized by a reply without `image.source`.
-    """
-    if image is not None and image.source is None and len(checksum) == 128 and checksum.isalnum():
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"the daemon is too old to verify a SHA-512, so {image.name}:{image.version} was "
-            "imported unverified: delete the image, and give the SHA-256 or upgrade the daemon",
-            field="checksum",
-        )

@@ -8,8 +8,7 @@ from collections.abc import Sequence
 from blixard.client.calls.base import Calls, present
 from blixard.model import requests as r
 from blixard.model.cluster import Enrolment, Member
-from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.members import REPLACEMENT_LEVEL, MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.security import enrolment
 
 
@@ -39,20 +38,8 @@ class MemberCalls(Calls):
         `data_lost` accepts the loss of the VMs, volumes and images that only this member has. The
         reply names those VMs and volumes. With `dry_run`, nothing changes.
         """
-        if dry_run:
-            await self._require_replacement_level("dry_run")
         request = r.RemoveMemberRequest(name=name, data_lost=data_lost, dry_run=dry_run)
         return await self._unary(request, r.MemberReply)
-
-    async def _require_replacement_level(self, field: str) -> None:
-        """Over gRPC, an older daemon would ignore a newer field, and remove the member."""
-        if (await self.members()).level < REPLACEMENT_LEVEL:
-            raise BlixardError(
-                Code.FAILED_PRECONDITION,
-                f"not all nodes support feature level {REPLACEMENT_LEVEL}: install this version on "
-                "each node first",
-                field=field,
-            )
 
     async def transfer_leadership(self, name: str) -> Member:
         """Transfer Raft leadership to another voter, and wait until that voter is the leader."""
@@ -96,8 +83,6 @@ class MemberCalls(Calls):
         The text cannot be retrieved later, because the cluster receives only a hash of the secret.
         See `CreateEnrolmentRequest` for the defaults, and for `replaces`.
         """
-        if replaces:
-            await self._require_replacement_level("replaces")
         cluster = await self._unary(r.GetClusterStatusRequest(), r.GetClusterStatusReply)
         text, stored = enrolment.mint(secrets.token_bytes, cluster.ca_sha256)
         request = r.CreateEnrolmentRequest(

@@ -138,12 +138,7 @@ class VmCopyCalls(Calls):
             dry_run=dry_run,
             root_disk=root_disk,
         )
-        try:
-            return vm_of(await self._upload_call(request, r.VmReply, body))
-        except BlixardError as error:
-            if (fallback := machine_body.fallback_body(body, error)) is None:
-                raise
-        return vm_of(await self._upload_call(request, r.VmReply, fallback))
+        return vm_of(await self._upload_call(request, r.VmReply, body))
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
         """List the connected node's unmanaged libvirt domains, sorted by name."""
@@ -173,16 +168,6 @@ class VmCopyCalls(Calls):
         the fields to override. `networks`, `dry_run` and the warnings are as for `import_vm`.
         With `live`, `domain` names an import that the playbook ``live_import`` has prepared.
         """
-        # Over gRPC, an older daemon would ignore `dry_run` and `networks`, and create the VM.
-        # Detect such a daemon first: it lists an adoptable domain without `disk_paths`.
-        if dry_run or networks:
-            domains = await self.foreign_domains()
-            if any(
-                foreign.name == domain and not (foreign.problem or foreign.disk_paths)
-                for foreign in domains
-            ):
-                message = "this daemon does not support dry_run or networks: upgrade it first"
-                raise BlixardError(Code.UNSUPPORTED, message)
         request = r.AdoptVmRequest(
             domain=domain,
             spec=spec,

@@ -83,17 +83,13 @@ export class Edit {
    * @throws {EditConflict}
    */
   async send(method, request, options) {
-    let isSupported = true;
     for (let attempt = 1; ; attempt++) {
       this.checkFields(request.update_mask ?? request.placing_mask ?? Object.keys(this.seen));
       try {
-        const precondition = isSupported ? { expect_revision: this.latest.revision } : {};
-        return await callToEnd(method, { ...request, ...precondition }, options);
+        return await callToEnd(method, { ...request, expect_revision: this.latest.revision }, options);
       } catch (thrown) {
         const error = asApiError(thrown);
-        if (error.field !== "expect_revision" || attempt === ATTEMPTS) throw thrown;
-        // During an upgrade, a node may refuse the field. The comparison of the fields is then the only check.
-        isSupported = error.code === "conflict";
+        if (error.code !== "conflict" || error.field !== "expect_revision" || attempt === ATTEMPTS) throw thrown;
       }
       const signal = options?.signal;
       this.latest = await READERS[method](request, (reader, query) => callToEnd(reader, query, { signal }));

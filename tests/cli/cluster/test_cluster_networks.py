@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 
-from blixard.model.errors import BlixardError, Code
 from tests.cli.conftest import Run
 from tests.support.api_node import ApiNode
 
@@ -32,11 +31,6 @@ async def test_networks_are_created_changed_and_deleted(run: Run, cluster: ApiNo
     )
     assert (await run("network", "delete", "dmz", "--yes")).code == 0
     assert set(cluster.node.state.networks) == {"backend"}
-
-
-async def test_list_works_with_an_older_node(run: Run, cluster: ApiNode) -> None:
-    cluster.answer("ListNetworks", BlixardError(Code.NOT_FOUND, "there is no method"))
-    assert (await run("network", "list", "-q")).out == "user\nnat\nlan\n"
 
 
 async def test_gateway_options_keep_what_they_omit(run: Run, cluster: ApiNode) -> None:

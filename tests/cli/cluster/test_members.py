@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.cluster import MemberClock, MemberState
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.security import enrolment
 from blixard.services.base.call import Call
@@ -125,12 +126,11 @@ async def test_removing_a_member_with_vms_requires_data_lost(run: Run, cluster: 
     assert set(cluster.node.state.members) == {"n1"}
 
 
-async def test_older_cluster_gets_no_dry_run_of_a_removal(run: Run, cluster: ApiNode) -> None:
+async def test_removal_warns_of_losses_if_its_dry_run_fails(run: Run, cluster: ApiNode) -> None:
     await cluster.add_node(2)
-    await cluster.node.apply("web1", image="tiny-debian:1", on_node="n2")
-    cluster.edit("ListMembers", lambda reply: replace(reply, level=22))
+    cluster.answer("RemoveMember", BlixardError(Code.FAILED_PRECONDITION, "not now"))
     result = await run("cluster", "remove", "n2", "--data-lost")
-    assert "delete those of web1 that have no other copy?" in result.err
+    assert "delete the VMs and volumes that have no other copy?" in result.err
 
 
 async def test_enrolment_tokens_are_created_listed_and_revoked(run: Run, cluster: ApiNode) -> None:

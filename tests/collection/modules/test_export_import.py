@@ -14,10 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from ansible_collections.blixard.core.plugins.module_utils import _vm_import
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, lines, reply
 from ansible_collections.blixard.core.tests.unit.values import image
-from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.state.nodes.state_backup import unpack
 from tests.collection.modules.conftest import SMALL, Task, names, result_of
 from tests.support.vm.archives import pack_tar
@@ -65,10 +63,7 @@ def test_an_ova_is_imported_with_another_root_disk(task: Task, tmp_path: Path) -
     assert (created["disk_mib"], [disk["size_mib"] for disk in created["disks"]]) == (2, [1])
 
 
-@pytest.mark.parametrize("is_upgraded", [True, False])
-def test_import_omits_zeros_in_an_upgraded_cluster(
-    task: Task, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_upgraded: bool
-) -> None:
+def test_import_omits_zeros(task: Task, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ova, disk = tmp_path / "thin.ova", b"boot" + bytes((4 << 20) - 7) + b"end"
     ova.write_bytes(pack_tar(("thin.ovf", ovf_text().encode()), ("d1.img", disk)))
     sent, send = bytearray(), http.client.HTTPConnection.send
@@ -78,11 +73,9 @@ def test_import_omits_zeros_in_an_upgraded_cluster(
         send(connection, data)
 
     monkeypatch.setattr(http.client.HTTPConnection, "send", record)
-    if not is_upgraded:
-        monkeypatch.setattr(_vm_import, "SPARSE_UPLOAD_LEVEL", FEATURE_LEVEL + 1)
     created = task("vm_import", name="thin", path=str(ova))["vm"]
     assert created["image_sha256"] == hashlib.sha256(disk).hexdigest()
-    assert len(sent) < len(disk) / 100 if is_upgraded else ova.read_bytes() in sent
+    assert len(sent) < len(disk) / 100
 
 
 def test_image_export_writes_a_sparse_file(task: Task, tmp_path: Path) -> None:

@@ -8,8 +8,6 @@ from typing import Any
 
 import pytest
 
-from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from tests.collection.modules.conftest import SMALL, SPECS, Task
 
 DELETING: dict[str, dict[str, Any]] = {
@@ -29,20 +27,6 @@ CREATING: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.fixture(params=["current", "0.13.0"])
-def any_daemon_version(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also run the test as if the daemon did not know the tenant of a deletion."""
-    call = Client.call
-
-    def older_call(self: Client, method: str, body: dict[str, Any], *more: Any, **kw: Any) -> Any:
-        if "tenant" in body and ("/Delete" in method or "/Prune" in method):
-            raise ApiError("invalid_argument", "unknown field", field="tenant")
-        return call(self, method, body, *more, **kw)
-
-    if request.param != "current":
-        monkeypatch.setattr(Client, "call", older_call)
-
-
 def test_every_module_with_a_tenant_is_covered() -> None:
     modules = {
         name.lower()
@@ -56,7 +40,6 @@ def test_every_module_with_a_tenant_is_covered() -> None:
     assert modules == {*DELETING, *CREATING, *others}
 
 
-@pytest.mark.usefixtures("any_daemon_version")
 @pytest.mark.parametrize("module", DELETING)
 def test_a_teardown_spares_another_tenant(task: Task, module: str, tmp_path: Path) -> None:
     (tmp_path / "disk.raw").write_bytes(b"owned".ljust(2**20))

@@ -132,7 +132,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
   const before = { ...NO_LIMITS, ...NO_EXTRA_LIMITS, ...known?.limits, ...known?.extra_limits };
   const extra = { ...NO_EXTRA_LIMITS, ...known?.extra_limits, ...extraChanges };
   const after = { ...limits, ...extra };
-  // A cluster with older nodes refuses a request that has extra limits.
+  // A request without extra limits keeps them, so it cannot undo another user's change.
   const request = Object.keys(extraChanges).length ? { tenant, limits, extra_limits: extra } : { tenant, limits };
 
   /** @param {(typeof RESOURCES | typeof EXTRA_RESOURCES)[number]} resource */

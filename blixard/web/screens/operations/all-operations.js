@@ -7,7 +7,7 @@ import { isBackupKind } from "./describe.js";
 const LIST = "OperationService/ListOperations";
 
 /**
- * Returns the operations of all kinds by ID. Watch streams only the kinds that older clients know, so the other kinds
+ * Returns the operations of all kinds by ID. Watch does not stream the operations on backups, so these
  * are listed whenever Watch reports that they have changed.
  * @param {number} [limit] how many of the newest operations to list; 0 for all
  */

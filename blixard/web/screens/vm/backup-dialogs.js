@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { callToEnd } from "../../api/client.js";
-import { ApiError, asApiError } from "../../api/errors.js";
+import { ApiError } from "../../api/errors.js";
 import { useCall } from "../../api/hooks.js";
 import { ChangeDialog, Checkbox, Facts, Segmented, SelectField, TextField } from "../../components/index.js";
 import { bytes, count, dateTime, mib } from "../../lib/format.js";
@@ -48,15 +48,7 @@ function withProgress(method, request, inspect) {
  * @returns {import("../../components/change/use-change.js").ChangeOptions["run"]}
  */
 function detached(method, request) {
-  return async (tools) => {
-    try {
-      return await withProgress(method, { ...request, detach: true })?.(tools);
-    } catch (thrown) {
-      // During a rolling upgrade, the cluster refuses to detach.
-      if (asApiError(thrown).field !== "detach") throw thrown;
-      return withProgress(method, request)?.(tools);
-    }
-  };
+  return withProgress(method, { ...request, detach: true });
 }
 
 /** @param {{name: string, stores: Schema<"VmBackupStore">[], store: string, onClose: () => void}} props */

@@ -21,8 +21,6 @@ options:
         is the VM's node, or the node that receives the request.
       - A backup is always taken by the node that hosts the VM.
     type: str
-notes:
-  - Requires Blixard 0.10.0 or later.
 """
 
     VMS = r"""

@@ -250,7 +250,6 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             seen = self._fetch_cached(params, refresh=not cache) if self.get_option("cache") else self._fetch(params)
         except ApiError as error:
             raise AnsibleParserError(f"blixard: {error}") from None
-        # Without nodes the VMs stay in `ungrouped`, as playbooks for earlier versions expect.
         group = inventory.add_group(VMS_GROUP) if seen["nodes"] else None
         for node in seen["nodes"]:
             self._add_node(node)

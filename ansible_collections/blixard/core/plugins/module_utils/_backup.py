@@ -106,7 +106,7 @@ def info(client: Client, params: dict) -> dict:
     if "backups" in params["include"]:
         request = dict(_store_fields(params), name=params["name"] or "", tenant=params["tenant"] or "")
         reply = client.call("VmService/ListVmBackups", request)
-        result.update(backups=reply["backups"], default_backup=_default_backup(reply), warnings=reply["warnings"])
+        result.update(backups=reply["backups"], default_backup=reply["best_backup"], warnings=reply["warnings"])
     if "stores" in params["include"]:
         result["stores"] = [store for store in _list_stores(client, params) if params["store"] in (None, store["name"])]
     if "files" in params["include"]:
@@ -136,7 +136,7 @@ def _backup_to_browse(client: Client, params: dict) -> str:
     ids = [backup["id"] for backup in listing["backups"] if (params["backup"] or backup["id"]) == backup["id"]]
     if not ids:
         raise ApiError("not_found", f"tenant {params['tenant']} has no such backup of {params['name']}", field="tenant")
-    return params["backup"] or _default_backup(listing) or ids[-1]
+    return params["backup"] or listing["best_backup"] or ids[-1]
 
 
 def _list_buckets(client: Client, params: dict) -> list:
@@ -147,12 +147,6 @@ def _list_buckets(client: Client, params: dict) -> list:
         for store in stores
         if store["is_bucket"] and params["store"] in (None, store["name"])
     ]
-
-
-def _default_backup(listing: dict) -> str:
-    """Return the backup ID that an in-place restore uses. Blixard 0.10.0 does not report it, and uses the newest."""
-    newest = listing["backups"][-1]["id"] if listing["backups"] else ""
-    return listing.get("best_backup") or listing.get("default_backup", newest)
 
 
 def format_backups(backups: Iterable[dict]) -> str:
@@ -286,12 +280,10 @@ def _delete(client: Client, params: dict, check_mode: bool) -> dict:
     found, released = [backup for backup in found if backup["id"] not in waiting], set()
     gone, freed, warnings = [backup["id"] for backup in found], 0, []
     if params["backup"] and not check_mode:  # also deletes backups that are too damaged to be listed
-        request["backups"] = params["backup"]
-        # Older daemons refuse these fields, even if they are false.
-        request.update({option: True for option in ("data_lost", "release") if params[option]})
+        request.update(backups=params["backup"], data_lost=params["data_lost"], release=params["release"])
         reply = client.call("VmService/DeleteVmBackups", request, IDLE_TIMEOUT_SECONDS)
         gone, freed, warnings = reply["deleted"], reply["freed_bytes"], reply["warnings"]
-        released = set(reply.get("released", ())) - waiting
+        released = set(reply["released"]) - waiting
     done = "would be deleted" if check_mode else f"deleted, {binary_size(freed)} freed"
     if released:
         done += f", {len(released)} released"
@@ -344,17 +336,11 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     if old is not None and params["host_is_off"] and old["node"] != params["from_node"]:
         return {"changed": False, "vm": old, "msg": f"vm {name} is on {old['node']} and was not changed"}
     request = dict(_store_fields(params), backup=backup, networks=params["networks"] or [], dry_run=check_mode)
-    if params["host_is_off"] or params["from_node"]:
-        request.update(host_is_off=params["host_is_off"], from_node=params["from_node"])
-    request.update({option: params[option] or "" for option in ("name", "new_name", "tenant")})
-    request.update({option: params[option] for option in ("replace", "keep_identity", "without_user_data")})
-    if params["new_labels"] or params["drop_labels"]:  # Blixard 0.10.0 refuses these fields, even if they are empty
-        request.update(
-            new_labels=string_map("new_labels", params["new_labels"]), drop_labels=params["drop_labels"] or []
-        )
-    request.update(_pool_field(params))
-    # Older daemons refuse these fields, even if they are false.
-    request.update({option: True for option in ("keep_volumes", "live") if params[option]})
+    request.update({option: params[option] or "" for option in ("name", "new_name", "tenant", "from_node", "pool")})
+    flags = ("replace", "host_is_off", "keep_identity", "keep_volumes", "without_user_data", "live")
+    request.update({option: params[option] for option in flags})
+    request["new_labels"] = string_map("new_labels", params["new_labels"] or {})
+    request["drop_labels"] = params["drop_labels"] or []
     starts = params["start"] or params["live"]
     request["power"] = "running" if starts else "stopped"
     if params["detach"] and not check_mode:
@@ -367,7 +353,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         if not check_mode or not needs_stop or params["host_is_off"]:
             raise
         listing = dict(_store_fields(params), name=params["name"])
-        chosen = backup or _default_backup(client.call("VmService/ListVmBackups", listing))
+        chosen = backup or client.call("VmService/ListVmBackups", listing)["best_backup"]
         warning = f"vm {name}: {error.task_message()}. Check mode assumes that an earlier task stops the VM"
         last = {"vm": old, "backup": chosen or "(newest)", "warnings": [warning]}
     result = {
@@ -393,11 +379,6 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     return result
 
 
-def _pool_field(params: dict) -> dict:
-    """Older daemons refuse the field, even if it is empty."""
-    return {"pool": params["pool"]} if params.get("pool") else {}
-
-
 def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     backup, name = _single_backup_id(params), params["new_volume"]
     try:
@@ -409,8 +390,7 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
         if error.code != "not_found":
             raise
     request = dict(_store_fields(params), backup=backup, volume=name, dry_run=check_mode)
-    request.update({option: params[option] or "" for option in ("name", "disk", "tenant")})
-    request.update(_pool_field(params))
+    request.update({option: params[option] or "" for option in ("name", "disk", "tenant", "pool")})
     if params["detach"] and not check_mode:
         return _detached_restore(client, "VmService/RestoreVmDisk", request, f"volume {name}")
     last = client.stream_last("VmService/RestoreVmDisk", request, IDLE_TIMEOUT_SECONDS)

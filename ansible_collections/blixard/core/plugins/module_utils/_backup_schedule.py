@@ -11,7 +11,7 @@ from ansible_collections.blixard.core.plugins.module_utils._backup_drill import 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff, reset_warnings
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
-from ansible_collections.blixard.core.plugins.module_utils._tenants import call_for_tenant, require_owner
+from ansible_collections.blixard.core.plugins.module_utils._tenants import require_owner
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds, string_map
 
 DELETE, PRUNE = "BackupScheduleService/DeleteBackupSchedule", "BackupScheduleService/PruneBackupSchedule"
@@ -46,7 +46,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
             require_owner(f"schedule {name}", old, params["tenant"])
             warnings = [] if old is None else _predict_deletion_warnings(client, name)
         elif old is not None:
-            warnings = call_for_tenant(client, "schedule", DELETE, {"name": name}, params["tenant"])["warnings"]
+            warnings = client.call(DELETE, {"name": name, "tenant": params["tenant"] or ""})["warnings"]
         result = change_result(f"schedule {name}", _diff_fields(old), None, check_mode)
         return dict(result, schedule=None, warnings=warnings)
     given = _given_fields(params)
@@ -144,7 +144,7 @@ def _prune(client: Client, params: dict, check_mode: bool) -> dict:
             raise ApiError("invalid_argument", message, field=option)
     request = {"name": params["name"], "node": params["node"] or "", "dry_run": check_mode}
     try:
-        reply = call_for_tenant(client, "schedule", PRUNE, request, params["tenant"], IDLE_TIMEOUT_SECONDS)
+        reply = client.call(PRUNE, dict(request, tenant=params["tenant"] or ""), IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
         if not check_mode:
             raise

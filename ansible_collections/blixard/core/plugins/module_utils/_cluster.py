@@ -63,6 +63,8 @@ _PLATFORM = "ClusterService/GetPlatform"
 def info(client: Client, params: dict) -> dict:
     """Return the cluster's status, problems, members and settings.
 
+    This also reads a cluster that is older than the last release, so that a playbook can plan its upgrade.
+
     :raises ApiError: without quorum, with the problems in `partial`.
     """
     try:
@@ -163,9 +165,7 @@ def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
 
 
 def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> None:
-    request = {"moves": params["moves"], "dry_run": check_mode}
-    if params["by_load"]:  # an older daemon rejects the field
-        request["by_load"] = True
+    request = {"moves": params["moves"], "by_load": params["by_load"], "dry_run": check_mode}
     reply = client.call("ClusterService/BalanceCluster", request)
     operation = reply["operation"]
     result["warnings"] += reply["warnings"]

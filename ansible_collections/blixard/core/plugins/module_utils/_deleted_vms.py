@@ -91,6 +91,6 @@ def _existing_vm(client: Client, name: str, request: dict) -> dict | None:
             raise
         return None
     is_same = all(request[field] in ("", vm[field]) for field in ("uuid", "tenant"))
-    # A new VM may have taken the name of a purged VM. Daemons before 0.17.0 do not tell them apart.
-    is_original = request["uuid"] or vm.get("was_undeleted", True)
+    # A new VM may have taken the name of a purged VM.
+    is_original = request["uuid"] or vm["was_undeleted"]
     return vm if is_same and is_original and vm["status"]["state"] != "deleting" else None

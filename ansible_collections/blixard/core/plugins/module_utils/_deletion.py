@@ -9,7 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._tenants import call_for_tenant, find_resource
+from ansible_collections.blixard.core.plugins.module_utils._tenants import find_resource
 
 _DIFF_FIELDS = ("name", "version", "tenant", "sha256", "size_mib", "pool")
 """The fields that a diff shows in addition to the resource's `spec`, if it has one."""
@@ -20,9 +20,10 @@ def delete(client: Client, kind: str, method: str, params: dict, check_mode: boo
 
     :raises ApiError: if the resource is in use or belongs to another tenant.
     """
-    subject, request = f"{kind} {params['name']}", {"name": params["name"], "dry_run": check_mode}
+    subject = f"{kind} {params['name']}"
+    request = {"name": params["name"], "tenant": params["tenant"] or "", "dry_run": check_mode}
     try:
-        reply = call_for_tenant(client, kind, method, request, params["tenant"])
+        reply = client.call(method, request)
     except ApiError as error:
         if error.code == "not_found":
             return change_result(subject, None, None, check_mode)

@@ -19,11 +19,7 @@ from ansible_collections.blixard.core.plugins.module_utils._image_catalog import
     pull,
     require_entry,
 )
-from ansible_collections.blixard.core.plugins.module_utils._tenants import (
-    find_resource,
-    require_owner,
-    transfer_warnings,
-)
+from ansible_collections.blixard.core.plugins.module_utils._tenants import find_resource, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import header_map, megabytes, password_text, string_map
 
 WATCH_IDLE_TIMEOUT_SECONDS = 90.0
@@ -128,8 +124,6 @@ def _ensure_absent(client, params, check_mode):
     request = dict(_identity(params), absent=True, dry_run=check_mode)
     if params["tenant"]:
         request["tenant"] = params["tenant"]
-        # Daemons before 0.14.0 ignore the tenant of a deletion.
-        require_owner("image " + _label(params), _lookup(client, params), params["tenant"])
     try:
         reply = client.call("VmImageService/ApplyVmImage", request)
     except ApiError as error:
@@ -245,7 +239,7 @@ def _upload(client, request, path, size):
 
 
 def _partial_upload(client, request):
-    """Return the node's partial upload, or None if the node does not report it, as with older versions."""
+    """Return the node's partial upload, or None if the node does not report it, as when a policy forbids the call."""
     try:
         return client.call("VmImageService/GetVmImageUpload", _identity(request))
     except ApiError as error:

@@ -16,10 +16,10 @@ from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
 def recreate(client: Client, params: dict, check_mode: bool) -> dict:
     """Replace a disk with a blank disk if it is lost, and return the task result."""
     name, volume = params["name"], params["volume"] or ""
-    request = {"name": name, "volume": volume, "dry_run": check_mode}
+    request = {"name": name, "volume": volume, "firmware_state": params["firmware_state"], "dry_run": check_mode}
     subject = f"volume {volume}" if volume else f"the root disk of VM {name}"
-    if params["firmware_state"]:  # Older daemons refuse the field, even if it is false.
-        request["firmware_state"], subject = True, f"the firmware state of VM {name}"
+    if params["firmware_state"]:
+        subject = f"the firmware state of VM {name}"
     reply = client.call("VmService/RecreateVmDisk", request)
     before, after = ("lost", "blank") if reply["changed"] else ("present", "present")
     result = dict(change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"])

@@ -106,7 +106,7 @@ def _preview_deletions(client: Client, name: str) -> dict:
     request = {"name": name, "data_lost": True, "dry_run": True}
     try:
         return _deleted_records(client.call("MemberService/RemoveMember", request))
-    except ApiError:  # an older cluster, or an obstacle that an earlier task of the play would remove
+    except ApiError:  # an obstacle that an earlier task of the play would remove
         return {}
 
 
@@ -121,7 +121,7 @@ def _preview_demotion(client: Client, member: dict) -> dict:
     request = {"name": member["name"], "role": "learner", "dry_run": True}
     try:
         return _warnings(client.call("MemberService/SetMemberRole", request))
-    except ApiError:  # an older cluster, or an obstacle that an earlier task of the play would remove
+    except ApiError:  # an obstacle that an earlier task of the play would remove
         return {}
 
 

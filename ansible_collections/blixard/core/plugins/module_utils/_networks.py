@@ -9,7 +9,6 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._deletion import delete
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
 from ansible_collections.blixard.core.plugins.module_utils._tenants import ALL_TENANTS, transfer_warnings
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
@@ -59,10 +58,5 @@ def info(client: Client, params: dict) -> dict:
 
 
 def _cluster_networks(client: Client) -> dict:
-    try:
-        networks = client.call("NetworkService/ListNetworks", {})["networks"]
-    except ApiError as error:
-        if error.code != "not_found":  # an older node does not have the method
-            raise
-        networks = []
+    networks = client.call("NetworkService/ListNetworks", {})["networks"]
     return {network["spec"]["name"]: network for network in networks}

@@ -39,8 +39,6 @@ def _get_node(client, name):
         known = ", ".join(candidate["name"] for candidate in nodes)
         message = "there is no node {0} (nodes: {1})".format(name, known)
         raise ApiError("not_found", message, field="name")
-    if "state" not in node:
-        raise ApiError("unsupported", "cordoning a node requires Blixard 0.8.0 or later on the cluster's nodes")
     return node
 
 
@@ -48,7 +46,7 @@ def _cordon(client, params, check_mode, node):
     name, reason = params["name"], params["reason"]
     request = {"name": name, "reason": reason or ""}
     admitted = sorted(set(params["admitted_vms"] or ()))
-    if admitted and admitted != node.get("admitted_vms"):  # older daemons lack this field
+    if admitted and admitted != node["admitted_vms"]:
         request["admitted_vms"] = admitted
     elif node["state"] != "active" and reason in (None, node["reason"]):
         return _result(node, node["state"], False, "{0} is already cordoned".format(name))
@@ -71,9 +69,8 @@ def _drain(client, params, check_mode, node):
         "reason": params["reason"] or "",
         "unmovable": params["unmovable"],
         "force": params["force"],
+        "all_vms": params["all_vms"],
     }
-    if params["all_vms"]:  # older daemons lack this field
-        request["all_vms"] = True
     operation, changed, warnings, notes = _start_operation(client, DRAIN, request, params, check_mode)
     if check_mode:
         migrates = any(step["way"] != "leave" for step in _steps(operation))

@@ -14,8 +14,6 @@ from ansible_collections.blixard.core.plugins.module_utils._host_health import i
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH, LIST, MEMBERS
 
 POLL_SECONDS = 2.0
-REPORT_SECONDS = 30.0
-"""A daemon before 0.18.0 does not tell the age of its reports, and renews them within this time."""
 
 
 def info(client, params):
@@ -31,7 +29,7 @@ def info(client, params):
         is_last = elapsed >= params["wait_timeout"]
         try:
             if baseline and params["scope"] == "host" and _runs_vms(client, name):
-                _require_reports_within(client, elapsed, is_last)
+                _require_reports_within(client, elapsed)
             health = describe(name, _read_reports(client, name), params["findings"])
             if params.get("inspect_host"):
                 health["host"] = inspect()
@@ -54,14 +52,9 @@ def _runs_vms(client, name):
     raise ApiError("not_found", "there is no node " + name, field="name")
 
 
-def _require_reports_within(client, seconds, is_last):
+def _require_reports_within(client, seconds):
     """A node reports only changes, so the cluster shows the state from before a reboot until the first checks end."""
-    age_ms = client.call(HEALTH, {}).get("report_age_ms")
-    if age_ms is None:
-        is_current = is_last or seconds >= REPORT_SECONDS
-    else:
-        is_current = 0 < age_ms <= seconds * 1000
-    if not is_current:
+    if not 0 < client.call(HEALTH, {})["report_age_ms"] <= seconds * 1000:
         message = "the node has not finished checking its networks, pools and devices: see 'journalctl -u blixardd' on its host"
         raise ApiError("deadline_exceeded", message)
 
@@ -70,12 +63,12 @@ def _read_reports(client, name):
     runs_vms = _runs_vms(client, name)
 
     def read(method, key, **request):
-        return _call_if_known(client, method, request).get(key, []) if runs_vms else []
+        return client.call(method, request)[key] if runs_vms else []
 
-    problems = _call_if_known(client, "ProblemService/ListProblems", {})
+    problems = client.call("ProblemService/ListProblems", {})
     return {
-        "problems": problems.get("problems", []),
-        "omitted": problems.get("omitted", {}),
+        "problems": problems["problems"],
+        "omitted": problems["omitted"],
         "nodes": read(LIST, "nodes"),
         "networks": read("NetworkService/ListNetworks", "networks"),
         "pools": read("PoolService/ListPools", "pools"),
@@ -83,13 +76,3 @@ def _read_reports(client, name):
         "leases": read("ClusterService/GetHaStatus", "nodes"),
         "devices": read("DeviceService/ListDevices", "devices", node=name),
     }
-
-
-def _call_if_known(client, method, request):
-    """Return an empty reply if the daemon, or the feature level of the cluster, is older than the method."""
-    try:
-        return client.call(method, request)
-    except ApiError as error:
-        if error.code not in ("not_found", "unsupported", "failed_precondition"):
-            raise
-        return {}

@@ -38,13 +38,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         "password": password_text(params["password"]),
         "url": (params["url"] or "").strip(),
         "headers": _headers(params),
+        "routing_key": (params["routing_key"] or "").strip(),
         "dry_run": check_mode,
     }
-    # Older daemons refuse these fields, even with their default values.
-    if params["format"] == "json":
-        del request["spec"]["format"]
-    if params["routing_key"]:
-        request["routing_key"] = params["routing_key"].strip()
     reply = client.call("NotificationService/SetNotificationTarget", request)
     after = _diff_fields(reply["target"], "(new)" if reply["secrets_changed"] else "(stored)")
     warnings = reset_warnings(subject, _reset_options(params, before, after))

@@ -32,10 +32,9 @@ def info(client, params):
             "vm_name": params["vm"] or "",
             "node": params["node"] or "",
             "running": params["running"],
+            "with_backups": params["with_backups"],
+            "with_offsite": params["with_offsite"],
         }
-        for option in ("with_backups", "with_offsite"):
-            if params[option]:  # older daemons refuse the field, even if it is false
-                request[option] = True
         found = client.call(LIST, request)["operations"]
     if params["wait"]:
         end = time.monotonic() + params["wait_timeout"]

@@ -43,11 +43,10 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     warnings += [f"{subject} is not available on {node['node']}: {node['problem']}" for node in nodes if node["problem"]]
     if nodes and not reply["before"]:
         warnings += existing_disk_warnings(client, reply["pool"])
-    # Older daemons do not report the mount.
     for node in nodes:
-        if node.get("fencing") == "unsafe":
+        if node["fencing"] == "unsafe":
             warnings.append(f"{subject} is unsafe for failover on {node['node']}: {node['fencing_reason']}")
-        warnings += [f"{subject} on {node['node']}: {node[key]}" for key in ("advice", "warning") if node.get(key)]
+        warnings += [f"{subject} on {node['node']}: {node[key]}" for key in ("advice", "warning") if node[key]]
     return dict(result, pool=reply["pool"], **({"warnings": warnings} if warnings else {}))
 
 

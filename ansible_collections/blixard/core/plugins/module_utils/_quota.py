@@ -26,18 +26,12 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     tenant = {"tenant": params["tenant"]}
     quota = client.call("QuotaService/GetTenantQuota", tenant)["quota"]
-    if "own" not in quota:
-        raise ApiError("unsupported", "managing quotas requires Blixard 0.9.0 or later on the node")
     given, given_backups = _given_limits(params, FIELDS), _given_limits(params, BACKUP_FIELDS)
-    if given_backups and "backup_limits" not in quota:
-        raise ApiError("unsupported", "backup quotas require a Blixard version later than 0.10.0 on the node")
     wanted = {"limits": dict(quota["limits"], **given)}
     if given_backups:
         wanted["backup_limits"] = dict(quota["backup_limits"], **given_backups)
     given_extra = _given_limits(params, EXTRA_FIELDS)
     if given_extra:
-        if "extra_limits" not in quota:
-            raise ApiError("unsupported", "image_size, saved_memory and devices require Blixard 0.18.0 or later")
         wanted["extra_limits"] = dict(quota["extra_limits"], **given_extra)
     before = _diff_fields(quota) if quota["own"] else None
     if params["state"] == "absent":
@@ -71,7 +65,7 @@ def tenant_info(client: Client, params: dict) -> dict:
 
 
 def _diff_fields(quota: dict) -> dict:
-    optional = {**quota.get("backup_limits", {}), **quota.get("extra_limits", {})}
+    optional = {**quota["backup_limits"], **quota["extra_limits"]}
     return dict(quota["limits"], **{field: limit for field, limit in optional.items() if limit})
 
 

@@ -95,9 +95,7 @@ def _ensure_present(client, params, found, check_mode):
         found = _wait(client, params)["snapshot"]
     if found is not None and found["state"] in ("creating", "ready"):
         return _unchanged(found), _diff_sides(_yaml(found), _yaml(found))
-    request = dict(_request(params, check_mode), description=params["description"] or "")
-    if params.get("disk_only"):  # Older daemons refuse this field, even if it is false.
-        request["disk_only"] = True
+    request = dict(_request(params, check_mode), description=params["description"] or "", disk_only=params["disk_only"])
     if found is not None and found["state"] == "deleting":
         reply = dict(_unchanged(None), changed=True)
     else:

@@ -6,8 +6,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
@@ -19,7 +17,6 @@ _GETTERS = {
     "image": ("VmImageService/GetVmImage", "image"),
     "network": ("NetworkService/GetNetwork", "network"),
     "pool": ("PoolService/GetPool", "pool"),
-    "schedule": ("BackupScheduleService/GetBackupSchedule", "schedule"),
     "security group": ("SecurityGroupService/GetSecurityGroup", "group"),
     "volume": ("VolumeService/GetVolume", "volume"),
 }
@@ -32,19 +29,6 @@ def require_owner(subject: str, resource: dict | None, tenant: str | None) -> No
         owner = _owner(resource)
         fact = "serves all tenants" if owner == ALL_TENANTS else f"belongs to tenant {owner}"
         raise ApiError("failed_precondition", f"{subject} {fact}: check the name and the tenant", field="tenant")
-
-
-def call_for_tenant(client: Client, kind: str, method: str, request: dict, tenant: str | None, *more: Any) -> dict:
-    """Call a method that must fail unless the named resource belongs to `tenant`, if that is set."""
-    if tenant:
-        try:
-            return client.call(method, dict(request, tenant=tenant), *more)
-        except ApiError as error:
-            if (error.code, error.field) != ("invalid_argument", "tenant"):
-                raise
-        # Daemons before 0.14.0 reject the field, so the owner is compared here.
-        require_owner(f"{kind} {request['name']}", find_resource(client, kind, {"name": request["name"]}), tenant)
-    return client.call(method, request, *more)
 
 
 def transfer_warnings(client: Client, kind: str, identity: dict, tenant: str | None) -> list[str]:

@@ -115,7 +115,7 @@ def existing_disk_warnings(client: Client, pool: dict) -> list[str]:
     for node in pool["nodes"] if pool["spec"]["path"] else ():
         try:
             entries = [] if node["problem"] else _list(client, node["node"], name)[0]
-        except ApiError:  # The pool exists, and an older node lacks the list.
+        except ApiError:  # The pool exists, even if a node is unreachable.
             continue
         found.update(entry["id"] for entry in entries if entry["kind"] == "other_cluster")
     if not found:

@@ -190,16 +190,16 @@ def _apply_after_volume_moves(client, request, wait_timeout):
 
 
 def _planned_result(request, reply):
-    """Return the check mode result for a new VM. Daemons before 0.9.0 return no planned VM."""
+    """Return the check mode result for a new VM."""
     vm = reply.get("planned") or planned_vm(request, SPEC_FIELDS.values())
     return {"vm": vm, "node": vm["node"]}
 
 
 def _pending_changes(vm, states, fields=None):
-    """Return a VM's changes in some states, optionally only those of `fields`. Daemons before 0.14.0 list none."""
+    """Return a VM's changes in some states, optionally only those of `fields`."""
     return [
         change
-        for change in (vm["status"].get("pending_changes", ()) if vm else ())
+        for change in (vm["status"]["pending_changes"] if vm else ())
         if change["state"] in states and (fields is None or set(fields) & set(change["fields"]))
     ]
 
@@ -241,9 +241,8 @@ def _wait_detached(client, params, result):
     try:
         waited = _wait(client, dict(params, wait_for_console=None), ["detached"])
     except ApiError as error:
-        if error.code != "invalid_argument":  # daemons before 0.9.0 do not know the condition
-            warning = "{0} may still hold a removed volume: {1}".format(params["name"], error.message)
-            result.setdefault("warnings", []).append(warning)
+        warning = "{0} may still hold a removed volume: {1}".format(params["name"], error.message)
+        result.setdefault("warnings", []).append(warning)
     else:
         result["vm"] = waited["vm"]
         result["waited"] += waited["waited_ms"] / 1000.0
@@ -286,10 +285,8 @@ def info(client, params):
 
 
 def _without_backup_schedule(vms):
-    """Return the names of the VMs that no schedule backs up, or None if the daemon is too old to tell."""
-    eligible = [vm for vm in vms if not vm.get("drill") and vm["status"]["state"] != "deleting"]
-    if not all(vm["status"].get("backup") for vm in eligible):
-        return None
+    """Return the names of the VMs that no schedule backs up."""
+    eligible = [vm for vm in vms if not vm["drill"] and vm["status"]["state"] != "deleting"]
     return [vm["spec"]["name"] for vm in eligible if not vm["status"]["backup"]["scheduled"]]
 
 
@@ -391,11 +388,11 @@ def static_addresses(nic):
 def _nic(nic):
     found = {"network": nic["network"], "mac": nic["mac"] or ""}
     static = static_addresses(nic)
-    if nic["address"] and "/" not in nic["address"]:  # daemons before 0.7.0 lack this field
+    if nic["address"] and "/" not in nic["address"]:
         found["address"] = nic["address"]
-    if static or nic.get("gateways"):  # daemons before 0.18.0 lack these fields
+    if static or nic.get("gateways"):
         found.update(static_addresses=static, gateways=nic.get("gateways") or [])
-    if nic.get("forwards"):  # daemons before 0.9.0 lack this field
+    if nic.get("forwards"):
         found["forwards"] = nic["forwards"]
     return found
 
@@ -407,7 +404,7 @@ def _disk(at, disk):
         "size_mib": 0 if size is None else mib("disks[{0}].size".format(at), size),
         "read_only": disk["read_only"],
     }
-    if disk.get("bus"):  # Older daemons reject the field.
+    if disk.get("bus"):
         spec["bus"] = disk["bus"]
     return spec
 
@@ -425,7 +422,6 @@ _PLACEHOLDER_REPLY = {
 
 def _result(name, reply):
     vm = reply["vm"]
-    # Daemons before 0.6.0 return no warnings.
     warnings = {"warnings": reply["warnings"]} if reply.get("warnings") else {}
     result = {
         **warnings,

@@ -19,16 +19,13 @@ from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait
 
 IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. The node sends nothing while it syncs and inspects the disk."""
-SPARSE_UPLOAD_LEVEL = 22
 ZERO_BYTES_PER_SECOND_MIN = 20 << 20
 """The socket buffers can hold all zeros of a sparse upload, which the node then hashes in silence."""
 
 
 def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
     """Create a VM from the archive at `path`, unless a VM with that name exists."""
-    request = dict(_size_fields(params), name=params["name"], **_initial_fields(params))
-    if params["root_disk"]:  # older nodes lack this field
-        request["root_disk"] = params["root_disk"]
+    request = dict(_size_fields(params), name=params["name"], root_disk=params["root_disk"] or "", **_initial_fields(params))
 
     def make() -> dict:
         size = file_size(params["path"])
@@ -43,8 +40,7 @@ def adopt(client: Client, params: dict, check_mode: bool) -> dict:
         return _discard(client, params["domain"], check_mode)
     fields = dict(_size_fields(params), **({"pool": params["pool"]} if params["pool"] else {}))
     request = {"domain": params["domain"], "spec": dict(fields, name=params["name"]), "update_mask": list(fields)}
-    if params["live"]:  # older nodes lack this field
-        request.update(live=True, dry_run=check_mode)
+    request.update(live=params["live"], dry_run=check_mode)
 
     def make() -> dict:
         if params["live"] or not check_mode:
@@ -68,7 +64,7 @@ def list_domains(client: Client, params: dict) -> dict:
 
 
 def _upload(client: Client, request: dict, path: str, size: int) -> dict:
-    sparse = _is_uncompressed_tar(path) and _accepts_sparse_uploads(client)
+    sparse = _is_uncompressed_tar(path)
     idle_timeout = IDLE_TIMEOUT_SECONDS + (size / ZERO_BYTES_PER_SECOND_MIN if sparse else 0)
     return client.upload("VmService/ImportVm", request, path, size, idle_timeout=idle_timeout, sparse=sparse)
 
@@ -78,14 +74,6 @@ def _is_uncompressed_tar(path: str) -> bool:
         with tarfile.open(path, "r:") as archive:
             return archive.next() is not None
     except tarfile.TarError:
-        return False
-
-
-def _accepts_sparse_uploads(client: Client) -> bool:
-    """Ask in advance, because this client reads no refusal while it sends a body."""
-    try:
-        return client.call("MemberService/ListMembers", {}).get("level", 0) >= SPARSE_UPLOAD_LEVEL
-    except ApiError:  # a policy can permit the import, and forbid this call
         return False
 
 
@@ -109,8 +97,8 @@ def _size_fields(params: dict) -> dict:
 
 
 def _initial_fields(params: dict) -> dict:
-    fields = {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
-    return dict(fields, networks=params["networks"]) if params["networks"] else fields  # older nodes lack this field
+    power = "running" if params["start"] else "stopped"
+    return {"power": power, "tenant": params["tenant"] or "", "networks": params["networks"] or []}
 
 
 def _create_if_missing(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:

@@ -149,12 +149,7 @@ def _purged_tenants(client: Client, params: dict, results: list[dict]) -> set[st
 
 def _default_tenant(client: Client) -> str:
     """Return the tenant of the VMs that the caller creates without naming a tenant."""
-    try:
-        tenants = client.call("TokenService/WhoAmI", {})["tenants"]
-    except ApiError as error:
-        if error.code not in ("not_found", "unimplemented"):  # older daemons lack the method
-            raise
-        tenants = []
+    tenants = client.call("TokenService/WhoAmI", {})["tenants"]
     return tenants[0] if len(tenants) == 1 else "default"
 
 
@@ -230,14 +225,8 @@ def _apply_in_set(client: Client, options: dict, selector: dict, check_mode: boo
                 f"with 'blixard vm update {name} --add-label {key}={value}'"
             )
             raise ApiError("failed_precondition", message, field="selector", reason="name_in_use")
-    try:
-        # The daemon repeats the check, because another task may create the VM at the same time.
-        result = _apply_with_selector(client, dict(options, selector=selector), vm, selector, check_mode)
-    except ApiError as error:
-        if error.field != "selector" or error.reason == "name_in_use":
-            raise
-        # Clusters before 0.18.0 reject the field.
-        result = _apply_with_selector(client, options, vm, selector, check_mode)
+    # The daemon repeats the check, because another task may create the VM at the same time.
+    result = _apply_with_selector(client, dict(options, selector=selector), vm, selector, check_mode)
     if options["state"] != "absent" and not selector.items() <= labels.items():
         warning = f"{name} already exists, and joins this set: a task with purge can delete the VM from now on"
         result["warnings"] = [*result.get("warnings", ()), warning]
@@ -252,13 +241,7 @@ def _apply_with_selector(client: Client, options: dict, vm: dict | None, selecto
         return ensure_vm(client, dict(options, labels=selector), check_mode)
     if selector.items() <= vm["spec"]["labels"].items():
         return ensure_vm(client, options, check_mode)
-    try:
-        return ensure_vm(client, dict(options, labels=selector, purge_labels=False), check_mode)
-    except ApiError as error:
-        if error.field != "add_labels":
-            raise
-    # Clusters before 0.17.0 can only replace all labels.
-    return ensure_vm(client, dict(options, labels={**vm["spec"]["labels"], **selector}), check_mode)
+    return ensure_vm(client, dict(options, labels=selector, purge_labels=False), check_mode)
 
 
 def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:

@@ -33,7 +33,7 @@ options:
       - V(file_restored) copies O(path) from a backup of O(name) to O(dest), unless O(dest) already
         has that content. The VM is not changed.
       - V(firmware_restored) restores the TPM state or the UEFI variables of O(name) if they are lost.
-        The disks are not changed. Added in version 0.18.0.
+        The disks are not changed.
       - V(initialized) initializes the directory of O(store) as a backup store. Do this once and not
         before each backup, so that unmounted storage is detected. The store is encrypted if the
         node's setting C(backup.keys) has a key for it.

@@ -15,7 +15,6 @@ description:
     down, waits for the guest to boot, optionally runs a command, and removes the VM.
   - The task fails if the drill fails. Without O(force), a backup is not drilled again if it has
     passed the task's O(console_text) and O(command), and has booted within O(boot_timeout).
-  - Clusters before 0.17.0 do not record the checks, so a task with a text or a command always drills there.
 options:
   name:
     description: Name of the VM that was backed up.

@@ -16,7 +16,7 @@ description:
   - Also lists the files in a backup of O(name), which requires the role operator.
 options:
   include:
-    description: The kinds of object to list. V(buckets) requires Blixard 0.16.0 or later.
+    description: The kinds of object to list.
     type: list
     elements: str
     choices: [backups, stores, schedules, files, buckets]

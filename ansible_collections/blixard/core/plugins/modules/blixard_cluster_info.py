@@ -113,7 +113,7 @@ cluster:
 problems:
   description:
     - The problems that C(blixard status) lists, the most severe first. A token with tenants gets only the problems that concern them.
-    - Null if the daemon is older than 0.14.0, or if a policy forbids listing problems.
+    - Null if a policy forbids listing problems.
   type: list
   elements: dict
   returned: success, and without quorum
@@ -171,8 +171,7 @@ placement:
     balance_mode: disabled, balance_threshold: 80, balance_moves_per_hour: 4}
 balancing:
   description:
-    - The status of load balancing. Null if the cluster runs an older version, or the caller is
-      restricted to tenants.
+    - The status of load balancing. Null if the caller is restricted to tenants.
     - C(recommendations) and C(migrations), the latest automatic migrations, list each VM with its
       C(name), C(source), C(target) and C(reason).
   type: dict

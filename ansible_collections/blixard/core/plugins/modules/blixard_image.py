@@ -59,7 +59,7 @@ options:
         addresses and to the addresses in its C(images.allow_addresses) setting.
       - An sftp URL has the form C(sftp://USER@HOST[:PORT]/PATH), without a password. The node logs
         in with the key in its C(images.sftp_key_file) setting, and only to hosts in
-        C(images.sftp_known_hosts_file). Added in 0.2.0.
+        C(images.sftp_known_hosts_file).
       - Without O(checksum) or O(sha256), an existing image with this name and version is assumed to
         match the URL, and nothing is downloaded. An http URL requires one of these two options.
     type: str

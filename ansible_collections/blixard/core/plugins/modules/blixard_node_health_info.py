@@ -30,7 +30,7 @@ options:
       - V(protection) compares the replicas and the high availability of all VMs, which may recover only when the node
         is active.
       - V(in_service) is like V(host), for a node that has passed that comparison while other hosts are in maintenance. It
-        uses the node's latest reports, and omits network paths, relays and disk space. Added in version 0.19.0.
+        uses the node's latest reports, and omits network paths, relays and disk space.
     type: str
     choices: [host, protection, in_service]
     default: host

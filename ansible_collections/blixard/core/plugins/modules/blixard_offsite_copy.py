@@ -85,7 +85,7 @@ extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
 notes:
-  - Requires Blixard 0.16.0 or later, and the role admin.
+  - Requires the role admin.
 author:
   - Blixard contributors (!UNKNOWN)
 seealso:

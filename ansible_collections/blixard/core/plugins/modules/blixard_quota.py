@@ -16,7 +16,6 @@ description:
   - Omitted limits keep their values, and a new quota copies them from the default quota. If no
     limit is given, the task changes nothing. Use M(blixard.core.blixard_quota_info) to read limits
     and usage.
-  - Requires Blixard 0.9.0 or later.
 options:
   tenant:
     description:

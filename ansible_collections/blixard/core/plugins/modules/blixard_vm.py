@@ -26,12 +26,12 @@ options:
         started.
       - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(image),
         or else O(disk) and either O(cdrom) or network boot in O(boot_order).
-      - V(running) is an alias of V(started). Added in version 0.11.0.
+      - V(running) is an alias of V(started).
       - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
-        VM cannot be paused. Added in version 0.2.0.
+        VM cannot be paused.
       - V(restarted) shuts the guest down within O(stop_timeout), or immediately with O(force=true),
         and starts it again. A stopped VM is started. This is the only state that is not idempotent,
-        so the task always reports a change. Added in version 0.2.0.
+        so the task always reports a change.
       - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
         shut down within O(stop_timeout), or immediately with O(force=true).
     type: str
@@ -49,8 +49,7 @@ options:
       - The complete, ordered list of network interfaces. Interfaces that are not listed are
         removed. Interfaces are added, removed and reconnected while the VM runs. Removal requires
         the guest's cooperation.
-      - By default, a new VM has one interface on the network V(user). Changing the interfaces of an
-        existing VM was added in version 0.2.0.
+      - By default, a new VM has one interface on the network V(user).
     type: list
     elements: dict
     suboptions:
@@ -59,8 +58,6 @@ options:
           - Network to connect to. V(user) allows outbound connections through the host and no
             inbound connections. V(nat) also allows connections between its VMs and their host.
             Other networks come from M(blixard.core.blixard_network) or the node's configuration.
-            V(nat) and other networks were
-            added in version 0.2.0.
         type: str
         default: user
       mac:
@@ -292,15 +289,14 @@ options:
       - Conditions to wait for in addition to O(state). V(address) means that the VM has an IP
         address. V(console) requires O(wait_for_console). V(defined) means that the node has created
         the domain. V(agent) means that qemu-guest-agent is connected.
-      - V(detached) means that the guest has released all volumes removed from O(disks). Added in
-        version 0.9.0.
+      - V(detached) means that the guest has released all volumes removed from O(disks).
       - V(updated) means that the node has applied each change that does not have to wait.
         V(disks_moved) means that all disks are in their requested pools. V(applied) means that no
-        change is pending, not even for a restart or an unreachable node. Added in version 0.14.0.
-      - V(copied) means that no live restore or live import is in progress. Added in version 0.17.0.
+        change is pending, not even for a restart or an unreachable node.
+      - V(copied) means that no live restore or live import is in progress.
       - V(cloud_init) means that cloud-init has finished in the guest's current boot. The task fails with
         cloud-init's errors, such as a failed C(runcmd). The condition needs no guest agent, but the
-        permission to read the console. Added in version 0.18.0.
+        permission to read the console.
     type: list
     elements: str
     choices: [running, stopped, defined, absent, address, console, paused, agent, detached, updated, disks_moved,
@@ -321,7 +317,6 @@ options:
         that option for a large VM, or use M(blixard.core.blixard_vm_migrate).
       - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
         VM is placed automatically.
-      - Clusters older than 0.8.0 reject the task if the VM exists on another node.
     type: str
     version_added: "0.5.0"
   clone_of:
@@ -333,12 +328,10 @@ options:
         stopped source cannot start until the copy is complete. Increase O(wait_timeout) for large
         disks.
       - The clone starts on a node that O(placement) allows. On a shared pool, clones spread like new
-        VMs. Other clones stay on the source's node if they may. Added in version 0.17.0.
+        VMs. Other clones stay on the source's node if they may.
       - Volumes are named after the clone. For the clone V(web2) of V(web1), the volume V(data) is
         copied to V(data-web2), and V(web1-data) to V(web2-data). With O(disks), only the listed
         copies are created.
-      - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor
-        snapshots.
       - This option is ignored if O(name) exists, and with O(state=absent).
     type: str
     version_added: "0.2.0"

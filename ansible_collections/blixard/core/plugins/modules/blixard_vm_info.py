@@ -115,7 +115,7 @@ vms:
       description:
         - C(points) has the keys of RV(vms[].usage) for each step from C(start_ms) to C(end_ms) in
           which the VM ran, on any node.
-        - C(missing_nodes) did not answer or run an older version, so their points are missing.
+        - C(missing_nodes) did not answer, so their points are missing.
       returned: if O(usage) is a range
       type: dict
       version_added: "0.12.0"
@@ -156,7 +156,6 @@ vms:
 without_backup_schedule:
   description:
     - The names of those RV(vms) that no backup schedule selects, or only a paused one.
-    - Null if the cluster runs a version before 0.17.0.
   returned: success
   type: list
   elements: str

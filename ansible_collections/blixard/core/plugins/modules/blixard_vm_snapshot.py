@@ -34,7 +34,7 @@ options:
       - V(absent) deletes the snapshot.
       - V(reverted) reverts the VM to the snapshot on every run. All changes since the snapshot are
         lost.
-      - V(pruned) only applies O(keep). Added in version 0.11.0.
+      - V(pruned) only applies O(keep).
     type: str
     choices: [present, absent, reverted, pruned]
     default: present

@@ -97,8 +97,8 @@ def escape_templates(value: Any) -> Any:
 
 
 def _ha_state(vm: Json | None) -> str:
-    """Return the state of a VM's high availability. Daemons before 0.12.0 return no such status."""
-    ha = vm and vm["status"].get("ha")
+    """Return the state of a VM's high availability."""
+    ha = vm and vm["status"]["ha"]
     return ha["state"] if ha else "none"
 
 

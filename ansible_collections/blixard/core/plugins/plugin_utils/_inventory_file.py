@@ -57,8 +57,7 @@ def _expressions(name: str, value: Any) -> list[str]:
 
 
 def resolve_path(source: str, path: str) -> str:
-    """Resolve a path relative to the inventory file `source`."""
+    """Resolve a path relative to the inventory file `source`, unless it exists only in the working directory."""
     path = expand_path(path)
     resolved = os.path.join(os.path.dirname(source), path)
-    # Files written for versions before 0.9.0 rely on the working directory.
     return os.path.abspath(path if os.path.exists(path) and not os.path.exists(resolved) else resolved)

@@ -2,7 +2,7 @@
 # GNU General Public License v3.0+ (see LICENSES/GPL-3.0-or-later.txt or https://www.gnu.org/licenses/gpl-3.0.txt)
 # SPDX-License-Identifier: GPL-3.0-or-later
 
-"""Normalizes user-typed option values to the form that the modules and older daemons accept."""
+"""Normalizes user-typed option values to the form that the modules accept."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ short_description: Receive the events of a Blixard cluster
 version_added: "0.9.0"
 description:
   - Follows the cluster's stream of changes, and passes each event to the rules as C(event.blixard).
-  - The source polls instead if the cluster runs a version before 0.12.0.
+  - The source polls instead if a policy denies C(Watch).
   - The source retries while the cluster is unreachable, and exits if the cluster rejects a request.
 options:
   types:
@@ -31,7 +31,7 @@ options:
     description: File that stores the index across restarts. If the file exists, O(after_index) is ignored.
     type: str
   interval:
-    description: Seconds between retries, and between polls of a cluster that has no stream of changes.
+    description: Seconds between retries, and between polls if a policy denies C(Watch).
     type: float
     default: 5.0
   endpoint:
@@ -88,7 +88,7 @@ finally:
 
 OPTIONS = ("types", "after_index", "index_file", "interval", "endpoint", "token", "ca_file", "caller", "timeout")
 WATCH_RETRY_SECONDS = 600
-"""How long to poll a cluster that refused Watch before trying again, since it may have been upgraded."""
+"""How long to poll a cluster that refused Watch before trying again, since its policies may have changed."""
 
 _log = logging.getLogger("blixard.core.events")
 
@@ -125,7 +125,7 @@ async def main(queue: asyncio.Queue, args: dict[str, Any]) -> None:
 
 
 class _Views:
-    """Supplies views of the cluster from a Watch stream, if the cluster offers one."""
+    """Supplies views of the cluster from a Watch stream, if the policies allow one."""
 
     def __init__(self, client: Client, with_vms: bool, interval: float) -> None:
         self._client, self._with_vms, self._interval = client, with_vms, interval
@@ -142,8 +142,8 @@ class _Views:
             return await self._follower.view(wait)
         except ApiError as error:
             self._follower = None
-            # An older daemon has no such method, and a policy may allow only the list methods.
-            if error.code not in ("not_found", "permission_denied"):
+            # A policy may allow only the list methods.
+            if error.code != "permission_denied":
                 raise
             self._poll_until = time.monotonic() + WATCH_RETRY_SECONDS
             return None
