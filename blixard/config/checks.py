@@ -1,4 +1,4 @@
-"""Checks settings for conflicts, and lists unimplemented settings and renamed values."""
+"""Checks settings for conflicts, and lists unimplemented settings."""
 
 from __future__ import annotations
 
@@ -190,6 +190,3 @@ UNIMPLEMENTED: Mapping[str, Unimplemented] = {
         "a relay is used only if its URL has the form https://HOST or https://HOST:PORT",
     ),
 }
-
-RENAMED_VALUES: Mapping[tuple[str, str], str] = {("consensus.engine", "single"): "raft"}
-"""Maps (setting name, deprecated value) to the value that replaces the deprecated value."""

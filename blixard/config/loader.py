@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from blixard.config.checks import RENAMED_VALUES, UNIMPLEMENTED, find_conflicts
+from blixard.config.checks import UNIMPLEMENTED, find_conflicts
 from blixard.config.keys import KEYS, format_value
 from blixard.config.layers import Layer, Setting, from_environment, from_file, from_flags
 from blixard.config.node_name import read_node_name
@@ -96,13 +96,6 @@ def load(
         f"{setting.source}: {name} = {format_value(setting.value)}: {UNIMPLEMENTED[name].warning}"
         for name, setting in chosen.items()
         if name in UNIMPLEMENTED and UNIMPLEMENTED[name].is_requested(setting.value)
-    ]
-    warnings += [
-        f"{setting.source}: {name} = {format_value(setting.value)} was renamed to "
-        f"{format_value(RENAMED_VALUES[name, setting.value])}: update the setting, because a "
-        "later version will reject the old value"
-        for name, setting in chosen.items()
-        if isinstance(setting.value, str) and (name, setting.value) in RENAMED_VALUES
     ]
     return LoadedSettings(
         settings=settings,

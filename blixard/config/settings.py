@@ -721,10 +721,10 @@ class Consensus(msgspec.Struct, frozen=True, kw_only=True):
     """The consensus engine that replicates the cluster state."""
 
     engine: Annotated[
-        Literal["raft", "etcd", "single"],
+        Literal["raft", "etcd"],
         _meta(
-            "Consensus engine. raft: the embedded engine; single is its former name. etcd: the "
-            "log is stored in an existing etcd cluster."
+            "Consensus engine. raft: the embedded engine. etcd: the log is stored in an "
+            "existing etcd cluster."
         ),
     ] = "raft"
     log_dir: Annotated[

@@ -17,12 +17,3 @@ Commands and the types named ``...Record`` are stored in the log and in state sn
 encoding must stay stable. A field that is added later therefore defaults to UNSET, because msgspec
 does not encode an UNSET field.
 """
-
-import sys
-from typing import TYPE_CHECKING
-
-from blixard.model import moved
-
-sys.meta_path.append(moved.MovedModuleFinder())
-if not TYPE_CHECKING:  # a module's __getattr__ would hide misspelled imports from the type checker
-    __getattr__ = moved.moved_module

@@ -290,7 +290,6 @@ FIELDS: tuple[Field, ...] = (
         group=Group.CPU_AND_MEMORY,
         kind=Kind.SIZE,
         option="memory",
-        aliases=("memory_mib",),
         module_notes="A live change uses the guest's balloon driver, which Linux includes.",
         takes_effect=_WITHIN_MAXIMUMS,
     ),
@@ -309,7 +308,6 @@ FIELDS: tuple[Field, ...] = (
         group=Group.STORAGE,
         kind=Kind.SIZE,
         option="disk",
-        aliases=("disk_mib",),
         takes_effect="immediately. A disk can only grow",
     ),
     Field(
@@ -466,7 +464,6 @@ FIELDS: tuple[Field, ...] = (
         group=Group.CPU_AND_MEMORY,
         kind=Kind.SIZE,
         option="max_memory",
-        aliases=("max_memory_mib",),
         version_added="0.2.0",
         module_notes="V(0) means the same as O(memory).",
     ),

@@ -502,12 +502,10 @@ def test_subnet_that_is_too_small_or_has_host_bits_is_rejected(subnet: str) -> N
     assert "vm.nat_subnet: expected an IPv4 network such as 192.168.147.0/24" in found
 
 
-def test_deprecated_value_is_accepted_with_a_warning(file: Path) -> None:
-    file.write_text('[consensus]\nengine = "single"\n')
-    result = load_settings(file)
-    assert result.settings.consensus.engine == "single"
-    (warning,) = result.warnings
-    assert warning.startswith(f'{file}:2: consensus.engine = "single" was renamed to "raft"')
+def test_unknown_engine_is_rejected_with_the_choices() -> None:
+    (found,) = problems(flags={"consensus.engine": "single"})
+    assert "consensus.engine" in found
+    assert "raft" in found
 
 
 @pytest.mark.parametrize(

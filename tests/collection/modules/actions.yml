@@ -55,8 +55,8 @@
 
     - name: Use aliases
       blixard.core.vms:
-        defaults: {state: running, cores: 1, disk_mib: ""}
-        vms: [{name: a, memory_mib: 96}]
+        defaults: {state: running, cores: 1, disk: ""}
+        vms: [{name: a, memory: 96}]
       register: it
       failed_when: it is failed or it is changed
 

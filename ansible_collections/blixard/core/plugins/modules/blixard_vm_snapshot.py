@@ -21,7 +21,6 @@ options:
     description: Name of the VM.
     type: str
     required: true
-    aliases: [vm]
   snapshot:
     description: >-
       Name of the snapshot. The same characters are allowed as in VM names. Required unless
