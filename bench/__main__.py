@@ -59,7 +59,6 @@ BENCHMARKS: Mapping[str, str] = {
     "rbd": "bench.data_protection.rbd",
     "regions": "bench.images.regions",
     "relay": "bench.transport.relay",
-    "rolling": "bench.migration.rolling",
     "site": "bench.site.suite",
     "start": "bench.images.time_to_boot",
     "stress": "bench.services.stress",

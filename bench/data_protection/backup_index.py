@@ -8,7 +8,6 @@ and cache are deleted, and the store's files are dropped from the page cache.
   VM's data, because restic cannot be given sparse packs. That favours restic.
 - Indexing is the difference between two backups of the unchanged VM into the larger store: the
   first without an index, and the second with the index that the first has built.
-- The first backup into an empty encrypted store, and its restore, are compared with version 0.18.0.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ import os
 import shutil
 import statistics
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -25,40 +24,29 @@ from pathlib import Path
 from bench.common.processes import total_cpu_seconds, tree
 from bench.common.tools import conda_program, restic_versions
 from bench.data_protection.filled_vm import create_filled_vm, run_program, volume_path
-from bench.data_protection.job_probes import Figures, Job, measure_memory, measure_time
-from bench.report import CannotMeasure, Progress, Report, Target
-from blixard.backups.keys import create_key
+from bench.data_protection.job_probes import Figures, Job, measure_time
+from bench.report import Progress, Report, Target
 from blixard.client.blocking import Client
 from blixard.model.vm import WaitCondition
-from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
-from tests.support.programs.released_versions import extract_version, has_commit
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains
 from tests.support.storage.synthetic_store import write_sparse_pack
 from tests.support.waiting import wait_until
-from tests.system.compatibility.version import V0_18
 
 RUNS = 3
 _STORES = ("small", "large")
 _RATIOS = (
     ("restore from the larger store, seconds", "large_seconds", "small_seconds", 1.2),
     ("restore from the larger store, seconds", "large_seconds", "restic_seconds", 0.5),
-    ("indexing, CPU seconds", "ours_indexing_cpu_seconds", "baseline_indexing_cpu_seconds", 0.2),
     ("indexing, bytes written", "ours_indexing_written_bytes", "ours_index_bytes", 5.0),
-    *(
-        (f"{what}, {unit}", f"ours_{job}_{figure}", f"baseline_{job}_{figure}", 1.0)
-        for job, what in (("backup", "first backup"), ("restore", "fresh restore"))
-        for figure, unit in (("seconds", "seconds"), ("memory_mib", "memory"))
-    ),
 )
 """What is measured, the two figures whose ratio is taken, and the target."""
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the case."""
-    if not has_commit(V0_18.commit):
-        raise CannotMeasure(f"version {V0_18.version} is not in the history: git fetch --unshallow")
     mebibytes, pack_count = (32, 160) if quick else (256, 1024)
-    versions = {**restic_versions(), "baseline": V0_18.version}
+    versions = restic_versions()
     measured = defaultdict[str, list[float]](list)
 
     def record(side: str, figures: Figures) -> None:
@@ -66,27 +54,17 @@ def run(*, quick: bool, progress: Progress) -> Report:
             measured[f"{side}_{name}"].append(value)
         progress(f"{side}: " + ", ".join(f"{name} {value:.2f}" for name, value in figures.items()))
 
-    with scratch_directory() as shared, ExitStack() as stack:
-        programs = {"ours": ROOT, "baseline": extract_version(V0_18.commit, shared / "baseline")}
-        nodes = {
-            side: stack.enter_context(_open_node(side, program, shared, mebibytes))
-            for side, program in programs.items()
-        }
-        for _ in range(RUNS):
-            for side, node in nodes.items():
-                record(side, node.back_up_and_restore())
-        ours, repository = nodes["ours"], _Repository(shared / "restic", nodes["ours"].disk)
+    with scratch_directory() as shared, _open_node(shared, mebibytes) as node:
+        repository = _Repository(shared / "restic", node.disk)
         for store, count in zip(_STORES, (pack_count // 10, pack_count), strict=True):
-            for node in nodes.values():
-                node.back_up(store)
+            node.back_up(store)
             for _ in range(count - len(list(shared.glob(f"{store}/packs/*/*")))):
                 write_sparse_pack(shared / store)
         for _ in range(RUNS):
             for store in _STORES:
-                record(store, ours.restore_without_caches(store))
+                record(store, node.restore_without_caches(store))
             record("restic", repository.restore_without_caches())
-        for side, node in nodes.items():
-            record(side, node.index("large"))
+        record("ours", node.index("large"))
     median = {name: statistics.median(values) for name, values in measured.items()}
     targets = tuple(
         Target(
@@ -103,24 +81,22 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 @contextmanager
-def _open_node(side: str, program: Path, shared: Path, mebibytes: int) -> Iterator[_Node]:
+def _open_node(shared: Path, mebibytes: int) -> Iterator[_Node]:
     with scratch_directory() as root, ExitStack() as stack:
-        create_key(root / "key")
-        stores = {"empty": root / "empty", **{store: shared / store for store in _STORES}}
+        stores = {store: shared / store for store in _STORES}
         settings = {
             "vm.backend": "libvirt",
             "backup.stores": ",".join(f"{store}={path}" for store, path in stores.items()),
-            "backup.keys": f"empty={root}/key",
             "backup.scrub_interval_hours": "0",
             "p2p.bind_address": "127.0.0.1:0",
             "migration.bind_address": "127.0.0.1:0",
         }
-        daemon = DaemonProcess(root, name="bench", settings=settings, program=program)
+        daemon = DaemonProcess(root, name="bench", settings=settings)
         stack.callback(remove_domains, daemon.data_dir)
         stack.callback(daemon.close)
         daemon.start()
         client = stack.enter_context(Client(daemon.endpoint, timeout=3600))
-        yield _Node(client, daemon, f"bench-index-{side}", stores, mebibytes)
+        yield _Node(client, daemon, "bench-index", stores, mebibytes)
 
 
 class _Node:
@@ -131,25 +107,10 @@ class _Node:
         self._indexes = daemon.data_dir / "backup-indexes"
         self.disk = create_filled_vm(client, daemon, vm, mib)
 
-    def back_up_and_restore(self) -> Figures:
-        """Measure a backup into the empty store and its restore, and then delete both."""
-        client = self._client
-        self._drop_caches("empty")
-        backup = self._time_and_memory(partial(client.backup_vm, self._vm, store="empty"))
-        restore = self._restore("empty", self._time_and_memory)
-        ids = [each.id for each in client.vm_backups(store="empty")]
-        client.delete_vm_backups(ids, store="empty")
-        jobs = {"backup": backup, "restore": restore}
-        return {f"{job}_{name}": value for job in jobs for name, value in jobs[job].items()}
-
     def back_up(self, store: str) -> None:
         """Back up the VM."""
         self._client.init_vm_backup_store(store)
         self._client.backup_vm(self._vm, store=store)
-
-    def restore_without_caches(self, store: str) -> Figures:
-        """Measure a restore."""
-        return self._restore(store, measure_time)
 
     def index(self, store: str) -> Figures:
         """Measure the indexing of a whole store."""
@@ -160,10 +121,11 @@ class _Node:
         figures = {f"indexing_{name}": cold[name] - warm[name] for name in cold}
         return figures | {"index_bytes": index.stat().st_size}
 
-    def _restore(self, store: str, measure: Callable[[Job], Figures]) -> Figures:
+    def restore_without_caches(self, store: str) -> Figures:
+        """Measure a restore."""
         client, name = self._client, f"{self._vm}-back"
         self._drop_caches(store)
-        figures = measure(partial(client.restore_vm, self._vm, new_name=name, store=store))
+        figures = measure_time(partial(client.restore_vm, self._vm, new_name=name, store=store))
         run_program("qemu-img", "compare", self.disk, volume_path(client, self._daemon, name))
         volume = client.vm(name).spec.disks[0].volume
         client.delete_vm(name)
@@ -176,10 +138,6 @@ class _Node:
         self._client.init_vm_backup_store(store)  # also starts the IO process
         shutil.rmtree(self._indexes, ignore_errors=True)
         _drop_page_cache(self._stores[store])
-
-    def _time_and_memory(self, job: Job) -> Figures:
-        times: Figures = {}
-        return measure_memory(self._daemon.pid, lambda: times.update(measure_time(job))) | times
 
     def _cpu_and_writes(self, job: Job) -> Figures:
         pid = self._daemon.pid

@@ -1,80 +1,51 @@
-"""What backups, clones and restores cost a running guest and the Raft log.
+"""What a backup costs a running guest.
 
-- ``guest``: a guest overwrites blocks that a running incremental backup does not include. The
-  baselines are the same writes without a job, and during ``virsh backup-begin`` in pull mode.
-- ``flush``: the time of the Raft log's flushes while a clone and a restore write to the log's disk.
-  The baseline is version 0.18.0. Both daemons have their default settings.
+A guest overwrites blocks that a running incremental backup does not include. The baselines are the
+same writes without a job, and during ``virsh backup-begin`` in pull mode.
 """
 
 from __future__ import annotations
 
-import itertools
 import json
 import os
-import shutil
 import statistics
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import Any
 
-from bench.data_protection.filled_vm import create_filled_vm, run_program
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.blocking import Client
-from blixard.model.governing import Amounts
-from blixard.model.vm import Power, VmSpec, WaitCondition
+from blixard.model.vm import VmSpec, WaitCondition
 from blixard.model.volume import MIB
-from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
-from tests.support.programs.released_versions import extract_version, has_commit
+from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import remove_domains
 
-CASES = ("guest", "flush")
-VERSION_0_18 = "bfc91bd3"
 RATE_MIB = 64
-"""The rate limit in the case ``guest``, which makes the backup outlast the guest's writes."""
+"""The rate limit, which makes the backup outlast the guest's writes."""
 CHANGED_MIB, WRITTEN_MIB, REQUEST_MIB = 256, 64, 1
-PROPOSAL_SECONDS = 0.01
 
 _HALTING_BOOT_SECTOR = b"\xfa\xf4\xeb\xfd".ljust(510, b"\0") + b"\x55\xaa"
-_TIME_FLUSHES = """
-import os, time
-def timed(fd, flush=os.fdatasync, log=open({path!r}, "a", buffering=1)):
-    begun = time.monotonic()
-    flush(fd)
-    seconds = time.monotonic() - begun
-    if "/raft/" in os.readlink(f"/proc/self/fd/{{fd}}"):
-        print(begun, seconds, file=log)
-os.fdatasync = timed
-"""
 
 Figures = dict[str, object]
 
 
-def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
-    """Run the cases."""
-    runs, results = 1 if quick else 5, Figures()
-    targets: list[Target] = []
-    for case in cases:
-        measure = _measure_guest if case == "guest" else _measure_flushes
-        figures, case_targets = measure(runs, 128 if quick else 768, progress)
-        results |= {f"{case}_{name}": value for name, value in figures.items()}
-        targets += case_targets
+def run(*, quick: bool, progress: Progress) -> Report:
+    """Run the benchmark."""
+    runs = 1 if quick else 5
+    results, targets = _measure_guest(runs, progress)
     return Report(name="bulk_jobs", runs=runs, results=results, targets=tuple(targets))
 
 
 @contextmanager
-def _open_node(
-    root: Path, settings: Mapping[str, str], prelude: str = "", program: Path = ROOT
-) -> Iterator[tuple[DaemonProcess, Client]]:
+def _open_node(root: Path, settings: Mapping[str, str]) -> Iterator[tuple[DaemonProcess, Client]]:
     common = {"vm.backend": "libvirt", "backup.stores": f"nas={root}/nas"}
     any_port = dict.fromkeys(("p2p.bind_address", "migration.bind_address"), "127.0.0.1:0")
-    daemon = DaemonProcess(
-        root, settings={**common, **any_port, **settings}, prelude=prelude, program=program
-    )
+    daemon = DaemonProcess(root, settings={**common, **any_port, **settings})
     with ExitStack() as stack:
         stack.callback(remove_domains, daemon.data_dir)
         stack.callback(daemon.close)
@@ -118,7 +89,7 @@ class _Guest:
         return json.loads(libvirt_qemu.qemuMonitorCommand(self.domain, request, 0))["return"]
 
 
-def _measure_guest(runs: int, _: int, progress: Progress) -> tuple[Figures, list[Target]]:
+def _measure_guest(runs: int, progress: Progress) -> tuple[Figures, list[Target]]:
     import libvirt  # noqa: PLC0415 - see `_Guest._qmp`
 
     measured, name = defaultdict[str, list[float]](list), f"bench-bulk-{os.getpid()}"
@@ -160,8 +131,7 @@ def _measure_guest(runs: int, _: int, progress: Progress) -> tuple[Figures, list
         ("write rate relative to virsh backup-begin", ours / virsh, ">", 1),
     )
     return {**median, **{f"{key}_all": values for key, values in measured.items()}}, [
-        Target(what=f"guest: {what}", value=value, op=op, target=limit)
-        for what, value, op, limit in rows
+        Target(what=what, value=value, op=op, target=limit) for what, value, op, limit in rows
     ]
 
 
@@ -193,67 +163,3 @@ def _libvirt_backup(domain: Any, root: Path) -> Iterator[None]:
         domain.abortJob()
         while domain.jobInfo()[0]:
             time.sleep(0.05)  # this connection receives no events
-
-
-def _measure_flushes(runs: int, mebibytes: int, progress: Progress) -> tuple[Figures, list[Target]]:
-    if not has_commit(VERSION_0_18):
-        raise CannotMeasure(f"this checkout lacks the commit {VERSION_0_18} of version 0.18.0")
-    flushes, seconds = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
-    with ExitStack() as stack:
-        nodes = {}
-        for side in ("ours", "earlier"):
-            root = stack.enter_context(scratch_directory())
-            if shutil.disk_usage(root).free >> 20 < (needed := mebibytes * (4 * runs + 6)):
-                raise CannotMeasure(f"{root} has less than {needed} MiB free")
-            program = ROOT if side == "ours" else extract_version(VERSION_0_18, root / "program")
-            prelude = _TIME_FLUSHES.format(path=str(root / "flushes"))
-            daemon, client = stack.enter_context(_open_node(root, {}, prelude, program))
-            name = f"bench-{side}-{os.getpid()}"
-            create_filled_vm(client, daemon, name, mebibytes)
-            client.backup_vm(name)
-            nodes[side] = root, client, name
-        for number in range(runs):
-            for side, (root, client, name) in nodes.items():
-                run_program("sync", "--file-system", root)
-                begun, ended = _clone_and_restore(client, name, number)
-                lines = (
-                    map(float, line.split()) for line in (root / "flushes").read_text().splitlines()
-                )
-                flushes[side] += [took for at, took in lines if begun <= at <= ended]
-                seconds[side].append(ended - begun)
-                progress(f"{side}: {ended - begun:.1f} s, {len(flushes[side])} flushes so far")
-    figures: Figures = {"disk_mib": mebibytes}
-    p99 = {
-        side: statistics.quantiles(times, n=100, method="inclusive")[-1]
-        for side, times in flushes.items()
-    }
-    for side, times in flushes.items():
-        figures |= {
-            f"{side}_flushes": len(times),
-            f"{side}_median_ms": 1000 * statistics.median(times),
-            f"{side}_p99_ms": 1000 * p99[side],
-            f"{side}_max_ms": 1000 * max(times),
-            f"{side}_jobs_seconds": statistics.median(seconds[side]),
-        }
-    what = "flush: 99th percentile relative to version 0.18.0"
-    return figures, [Target(what=what, value=p99["ours"] / p99["earlier"], op="<=", target=0.25)]
-
-
-def _clone_and_restore(client: Client, name: str, number: int) -> tuple[float, float]:
-    """Run both jobs while changes are committed. Return the monotonic times of start and end."""
-
-    def clone() -> None:
-        client.clone_vm(name, VmSpec(name=f"{name}-c{number}"), power=Power.STOPPED)
-        client.wait_vm(f"{name}-c{number}", [WaitCondition.DEFINED], timeout_seconds=600)
-
-    counter = itertools.count(1)
-    with ThreadPoolExecutor(2) as threads:
-        begun = time.monotonic()
-        restore = threads.submit(client.restore_vm, name, new_name=f"{name}-r{number}")
-        jobs: list[Future[Any]] = [restore, threads.submit(clone)]
-        while not all(job.done() for job in jobs):
-            client.set_quota("ticks", Amounts(vms=next(counter)))
-            time.sleep(PROPOSAL_SECONDS)
-        for job in jobs:
-            job.result()
-    return begun, time.monotonic()

@@ -1,6 +1,6 @@
 """Measures the stalls of an event loop from within its process.
 
-The daemon's own detector is too coarse for a target of 100 ms, and version 0.17.0 has none.
+The daemon's own detector is too coarse for a target of 100 ms.
 """
 
 from __future__ import annotations

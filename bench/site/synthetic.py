@@ -1,6 +1,6 @@
 """Measures calls on a synthetic state, through the request pipeline of a node without loops.
 
-Each measurement has its own process, which runs the code of this checkout or of version 0.17.0.
+Each measurement has its own process.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from bench.site.loop_probe import Figures, probe_loop
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
+from blixard.scheduler.ha import forecast
 from blixard.schema.methods import Kind
 from blixard.services.base.call import Call
 from blixard.transport.calls import run_stream, run_unary
@@ -43,24 +44,21 @@ class Job(msgspec.Struct, frozen=True, kw_only=True):
     switch_interval: float = 0.0
 
 
-def measure(job: Job, program: Path = ROOT) -> dict[str, Figures]:
+def measure(job: Job) -> dict[str, Figures]:
     """Return the figures of each call: those of `probe_loop`, or median CPU seconds.
 
-    The ``first`` call after a change of a VM computes the failover forecast, and a ``repeated``
-    call reuses the forecast.
-
-    :param program: a directory with ``blixard`` and ``tests/support``.
+    Each call computes the failover forecast, as the first call after a change of a VM does.
     """
     result = subprocess.run(
         [sys.executable, "-m", __name__, msgspec.json.encode(job).decode()],
-        cwd=program,
-        env=os.environ | {"PYTHONPATH": f"{program}:{ROOT}"},
+        cwd=ROOT,
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
         capture_output=True,
         text=True,
         check=False,
     )
     if result.returncode:
-        raise CannotMeasure(f"the calls failed with the code in {program}: {result.stderr}")
+        raise CannotMeasure(f"the calls failed: {result.stderr}")
     return msgspec.json.decode(result.stdout.splitlines()[-1], type=dict[str, Figures])
 
 
@@ -78,26 +76,20 @@ async def _run(job: Job, root: Path) -> dict[str, Figures]:
 
 
 async def _stalls(node: InProcessNode, name: str, job: Job) -> Figures:
-    _discard_forecast()
+    forecast.clear()
     async with probe_loop(job.switch_interval) as longest:
         await _call(node, name)
     return longest
 
 
 async def _costs(node: InProcessNode, name: str, job: Job) -> Figures:
-    seconds: dict[str, list[float]] = {"first": [], "repeated": []}
+    seconds = []
     for _ in range(job.runs):
-        _discard_forecast()
-        for samples in seconds.values():
-            before = time.process_time()
-            await _call(node, name)
-            samples.append(time.process_time() - before)
-    return {key: statistics.median(samples) for key, samples in seconds.items()}
-
-
-def _discard_forecast() -> None:
-    if forecast := sys.modules.get("blixard.scheduler.ha.forecast"):  # not in version 0.17.0
         forecast.clear()
+        before = time.process_time()
+        await _call(node, name)
+        seconds.append(time.process_time() - before)
+    return {"cpu_seconds": statistics.median(seconds)}
 
 
 async def _call(node: InProcessNode, name: str) -> None:

@@ -1,4 +1,4 @@
-"""Random 4 KiB I/O on a root disk, against a raw file and against the options of version 0.13.0.
+"""Random 4 KiB I/O on a root disk, against a raw file and against QEMU's default options.
 
 The benchmark runs on the host, because an emulated guest would be the bottleneck. Each case also
 runs without one of the defaults, to show what that default contributes.
@@ -25,7 +25,7 @@ from blixard.hypervisor.disks.overlay import create_overlay
 from blixard.hypervisor.host.files import fsync_path
 from blixard.model.volume import MIB
 
-OURS, OLD = "blixard", "0.13.0"
+OURS, UNTUNED = "blixard", "untuned"
 SPARSE_STRIDE_BYTES = 64 * MIB
 """The sparse disk has one 4 KiB block of data at each multiple of this size."""
 
@@ -60,8 +60,12 @@ def run(*, quick: bool, progress: Progress) -> Report:
         targets=(
             target("reads", "raw", "allocated reads, relative to the best raw file", 0.9),
             target("writes", "raw", "allocated writes, relative to the best raw file", 0.9),
-            target("first_writes", OLD, f"first writes to an overlay, relative to {OLD}", 2),
-            target("sparse_reads", OLD, f"reads across a sparse disk, relative to {OLD}", 2),
+            target(
+                "first_writes", UNTUNED, f"first writes to an overlay, relative to {UNTUNED}", 2
+            ),
+            target(
+                "sparse_reads", UNTUNED, f"reads across a sparse disk, relative to {UNTUNED}", 2
+            ),
         ),
         versions={tool: _version(tool) for tool in _TOOLS},
     )
@@ -69,7 +73,11 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 def _variants(*choices: Choice) -> dict[str, Collection[Choice]]:
     """Return the defaults that each variant lacks."""
-    return {OURS: (), OLD: tuple(Choice), **{f"no_{one.name.lower()}": (one,) for one in choices}}
+    return {
+        OURS: (),
+        UNTUNED: tuple(Choice),
+        **{f"no_{one.name.lower()}": (one,) for one in choices},
+    }
 
 
 @dataclass(frozen=True)
@@ -164,7 +172,7 @@ class _Bench:
         self, variants: Mapping[str, Collection[Choice]], size_bytes: int, length: int, step: int
     ) -> dict[str, QemuDisk]:
         """Return the disks of the variants, with `length` bytes of data at every `step`."""
-        overlays = {name: self._create(variants[name], size_bytes) for name in (OURS, OLD)}
+        overlays = {name: self._create(variants[name], size_bytes) for name in (OURS, UNTUNED)}
         # With flushes, each new L2 table would wait for the disk, which takes minutes in total.
         fill = f"qemu-img bench -w -t unsafe -d 1 --pattern=90 -s {length} -S {step}".split()
         for overlay in overlays.values():

@@ -24,7 +24,7 @@ QUEUE_DEPTH = 32
 
 
 class Choice(Enum):
-    """A default that version 0.13.0 did not have."""
+    """A default of Blixard that differs from QEMU's."""
 
     NATIVE_AIO = auto()
     METADATA_CACHE = auto()

@@ -117,7 +117,6 @@ ONCE = {
     "fanout",
     "memory",
     "regions",
-    "rolling",
     "site",
     "start",
     "stress",

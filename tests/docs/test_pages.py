@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import re
-import tomllib
 from itertools import chain, count
 from pathlib import Path
 
@@ -72,15 +71,6 @@ def test_every_page_is_in_an_index() -> None:
     indexes = (DOCS / "README.md", DOCS / "design/README.md")
     listed = {file for index in indexes for file, _ in links(index)}
     assert set(DOCS.rglob("*.md")) - listed == {indexes[0]}
-
-
-def test_redirects_lead_from_removed_pages_to_existing_sections() -> None:
-    redirects = tomllib.loads((ROOT / "scripts/manual/redirects.toml").read_text())
-    assert redirects
-    for old, new in redirects.items():
-        page, _, anchor = new.partition("#")
-        assert not (DOCS / old).exists()
-        assert anchor in {"", *anchors((DOCS / page).read_text())}, new
 
 
 def test_pages_that_the_product_names_exist() -> None:

@@ -26,7 +26,7 @@ from tests.support.clusters.large_site import (
     SCHEDULE,
     site_state,
 )
-from tests.support.programs.daemon import AFTER_IMPORTS, ANY_PORT, ROOT, scratch_directory
+from tests.support.programs.daemon import AFTER_IMPORTS, ANY_PORT, scratch_directory
 from tests.support.waiting import TIMEOUT_SECONDS, is_unavailable, until
 
 CALL_SECONDS = 300
@@ -42,12 +42,12 @@ FakeDomains.__init__.__kwdefaults__["facts"] = replace(FACTS, cpus={cpus}, memor
 
 @asynccontextmanager
 async def running_site(
-    vms: int, *, empty_nodes: int = 0, program: Path = ROOT, prelude: str = ""
+    vms: int, *, empty_nodes: int = 0, prelude: str = ""
 ) -> AsyncIterator[Cluster]:
     """Yield a cluster with the default timeouts, once all its VMs run and are protected.
 
     :param empty_nodes: the number of agents without VMs, which give a rebalance something to do.
-    :param program: see `DaemonProcess`, also for `prelude`.
+    :param prelude: see `DaemonProcess`.
     """
     template = site_state(3, vms)
     host = template.nodes["n1"]
@@ -62,9 +62,7 @@ async def running_site(
             "migration.bind_address": ANY_PORT,
             "backup.stores": f"nas={root}/backups",
         }
-        async with Cluster(
-            root, agents=empty_nodes, settings=settings, prelude=prelude, program=program
-        ) as cluster:
+        async with Cluster(root, agents=empty_nodes, settings=settings, prelude=prelude) as cluster:
             async with AsyncClient(cluster.endpoint("n1"), timeout=CALL_SECONDS) as client:
                 await _create_resources(client, template, root)
                 records = iter(sorted(template.vms.values(), key=lambda vm: vm.name))
