@@ -81,6 +81,7 @@ options:
       every:
         description: Drill a new backup of each VM at this interval, such as V(7d), and after a failed drill.
         type: str
+        aliases: [every_seconds]
       console_text:
         description: A text that the guest must print on its serial console, instead of starting its guest agent.
         type: str
@@ -91,6 +92,7 @@ options:
       boot_timeout:
         description: Time limit for the boot, and separately for the command. The default is 5 minutes.
         type: str
+        aliases: [timeout_seconds]
   paused:
     description: Pause the schedule, so that it takes no backups.
     type: bool

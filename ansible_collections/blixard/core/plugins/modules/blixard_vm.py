@@ -183,6 +183,7 @@ options:
           - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
             exist yet. An existing volume grows to this size.
         type: str
+        aliases: [size_mib]
       bus:
         description:
           - Bus of this volume. If omitted, the volume is on the bus of the root disk. Changes take
@@ -240,6 +241,7 @@ options:
           Replication interval, such as V(30s) or V(5m). A failover can lose the writes of this
           interval (RPO).
         type: str
+        aliases: [every_seconds]
   on_image_change:
     description:
       - What to do if the VM exists with another image than O(image).
