@@ -25,7 +25,10 @@ class SmallCluster:
     """Responds for all nodes. `calls` records the mutating calls in order."""
 
     def __init__(self, api: api_server.ApiServer, *names: str) -> None:
-        self.nodes = {name: {"name": name, "state": "active", "reason": ""} for name in names}
+        self.nodes = {
+            name: {"name": name, "state": "active", "reason": "", "admitted_vms": []}
+            for name in names
+        }
         self.leader = names[-1]
         self.unreachable: set[str] = set()
         self.vms: dict[str, dict[str, Any]] = {}

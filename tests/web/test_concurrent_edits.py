@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from playwright.sync_api import Route, expect
+from playwright.sync_api import expect
 
 from blixard.model.governing import Amounts
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
@@ -24,23 +24,11 @@ def group(*ports: str) -> SecurityGroupSpec:
     return SecurityGroupSpec(name="edited", ingress=rules)
 
 
-def refuse_revisions(route: Route) -> None:
-    """Answer like a node whose leader has not been upgraded."""
-    if "expect_revision" in (route.request.post_data or ""):
-        error = {"code": "failed_precondition", "field": "expect_revision", "message": "upgrade"}
-        route.fulfill(status=412, json={"error": error})
-    else:
-        route.fallback()
-
-
-@pytest.mark.parametrize("is_upgrading", [False, True])
-def test_a_closed_port_is_not_reopened(ui: Ui, cluster: WebCluster, is_upgrading: bool) -> None:
+def test_a_closed_port_is_not_reopened(ui: Ui, cluster: WebCluster) -> None:
     client = cluster.client
     client.set_security_group(group("22", "80"))
     try:
         page = ui.open("/security-groups")
-        if is_upgrading:
-            page.route("**/SetSecurityGroup", refuse_revisions)
         choose(page, "Actions for edited", "Edit")
         dialog = change(page, "security-group.set")
         press(page, "Add ingress rule")

@@ -92,9 +92,9 @@ async def test_many_problems_of_one_kind_are_shortened(run: Run, cluster: ApiNod
 
 
 async def test_unknown_problems_are_not_reported_as_none(run: Run, cluster: ApiNode) -> None:
-    cluster.answer("ListProblems", BlixardError(Code.UNSUPPORTED, "no such method"))
+    cluster.answer("ListProblems", BlixardError(Code.PERMISSION_DENIED, "a policy forbids it"))
     result = await run("status")
-    assert (result.code, "unknown: the daemon is older" in result.out) == (0, True)
+    assert (result.code, "unknown: a policy forbids it" in result.out) == (0, True)
     assert json.loads((await run("status", "-o", "json")).out)["problems"] is None
 
 

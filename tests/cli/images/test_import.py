@@ -32,11 +32,6 @@ async def test_checksum_is_read_from_a_local_list(
     assert "there is no file" in missing.err
 
 
-async def test_daemon_that_ignores_a_sha512_is_detected(run: Run) -> None:
-    result = await run("image", "import", URL, *NAMED, "--checksum", A + B)
-    assert result.code == 1 and "too old to verify a SHA-512" in result.err
-
-
 async def test_credentials_and_headers_reach_the_request(
     run: Run, cluster: ApiNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,8 +20,9 @@ def delete(client: Client, kind: str, method: str, params: dict, check_mode: boo
 
     :raises ApiError: if the resource is in use or belongs to another tenant.
     """
-    subject = f"{kind} {params['name']}"
-    request = {"name": params["name"], "tenant": params["tenant"] or "", "dry_run": check_mode}
+    subject, request = f"{kind} {params['name']}", {"name": params["name"], "dry_run": check_mode}
+    if params["tenant"]:
+        request["tenant"] = params["tenant"]
     try:
         reply = client.call(method, request)
     except ApiError as error:

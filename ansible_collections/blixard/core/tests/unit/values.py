@@ -21,11 +21,20 @@ def vm(state="running", **changes):
     shown = {
         "uuid": "0199f3f2-6f5c-7a31-9c54-0d6f1c0a4b11",
         "spec": {"name": "web1", "labels": {"tier": "web"}},
-        "status": {"state": state, "message": "", "addresses": [], "reboot_required": False},
+        "status": {
+            "state": state,
+            "message": "",
+            "addresses": [],
+            "reboot_required": False,
+            "ha": None,
+            "pending_changes": [],
+            "backup": {"last": None, "scheduled": False, "schedules": []},
+        },
         "node": "demo1",
         "power": "running",
         "snapshots": [],
         "reverting_to": "",
+        "drill": "",
     }
     shown["status"].update(changes.pop("status", {}))
     return dict(shown, **changes)

@@ -49,6 +49,7 @@ def test_a_node_is_emptied_and_each_vm_has_its_line(api, client):
             "reason": "new memory",
             "unmovable": "shut_down",
             "force": False,
+            "all_vms": False,
             "at_once": 0,
             "deadline_seconds": 60.0,
             "dry_run": False,
@@ -167,7 +168,4 @@ def test_a_node_is_cordoned_with_a_reason(api, client):
 def test_nodes_that_there_are_not(api, client):
     api.script(NODES, reply({"nodes": [node(name="demo2")]}))
     with pytest.raises(ApiError, match=r"name: there is no node demo1 \(nodes: demo2\)"):
-        run(client)
-    api.script(NODES, reply({"nodes": [{"name": "demo1"}]}))
-    with pytest.raises(ApiError, match="0.8.0 or later"):
         run(client)

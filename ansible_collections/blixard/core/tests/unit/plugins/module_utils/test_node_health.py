@@ -7,7 +7,6 @@ from __future__ import annotations
 import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils import _node_health
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._health_comparison import describe, regressions
 
 NODE = {"name": "n1", "accelerator": "kvm", "networks": ["lan"]}
@@ -109,7 +108,7 @@ def test_protection_is_compared_by_vm_or_else_by_number():
 
 
 class RebootedNode:
-    """A client and a clock. The node lacks the newer methods, and reports its lost pool after 20 seconds."""
+    """A client and a clock. The node reports its lost pool after 20 seconds."""
 
     def __init__(self, early_age_ms):
         self.now, self.early_age_ms = 0, early_age_ms
@@ -126,15 +125,17 @@ class RebootedNode:
             "ListMembers": {"members": [NODE]},
             "ListNodes": {"nodes": [NODE]},
             "ListPools": {"pools": pools("not mounted" if has_reported else "")},
-            "HealthCheck": {} if self.early_age_ms is None else {"report_age_ms": 1 if has_reported else self.early_age_ms},
+            "HealthCheck": {"report_age_ms": 1 if has_reported else self.early_age_ms},
+            "ListProblems": {"problems": [], "omitted": {}},
+            "ListNetworks": {"networks": []},
+            "ListVmBackupStores": {"stores": []},
+            "GetHaStatus": {"nodes": []},
+            "ListDevices": {"devices": []},
         }
-        name = method.partition("/")[2]
-        if name not in replies:
-            raise ApiError("not_found", "no such method")
-        return replies[name]
+        return replies[method.partition("/")[2]]
 
 
-@pytest.mark.parametrize("early_age_ms", [0, 60000, None])
+@pytest.mark.parametrize("early_age_ms", [0, 60000])
 def test_a_report_from_before_the_update_proves_nothing(monkeypatch, early_age_ms):
     node = RebootedNode(early_age_ms)
     monkeypatch.setattr(_node_health, "time", node)

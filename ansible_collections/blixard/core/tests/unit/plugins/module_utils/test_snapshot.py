@@ -49,7 +49,7 @@ def test_a_new_one_is_taken_and_waited_for(api, client):
     api.script(WAIT, ordered(snapshot(memory=True, power="running"), changed=False))
     result = run(client, description="as installed", wait_timeout=7)
     assert api.of(CREATE) == [
-        {"name": "web1", "snapshot": "s1", "dry_run": False, "description": "as installed"}
+        {"name": "web1", "snapshot": "s1", "dry_run": False, "description": "as installed", "disk_only": False}
     ]
     assert api.of(WAIT) == [{"name": "web1", "snapshot": "s1", "timeout_seconds": 7.0}]
     assert (result["changed"], result["snapshot"]["state"]) == (True, "ready")
