@@ -1,8 +1,7 @@
 """Defines the records of the replicated state, which `apply` writes and state snapshots store.
 
-A level is a feature level: a version of the state's rules, which the cluster
-activates once all nodes support it. The module `commands` defines the levels. A run permit is the
-exclusive right of one node to run a VM (a fencing token).
+A level is a feature level: a version of the state's rules, which the cluster activates once all
+nodes support it. A run permit is the exclusive right of one node to run a VM (a fencing token).
 
 A power request asks for a change of a VM's power state, such as a start or a stop. An *armed* VM is
 a VM that its node will fence if the node's lease expires. Only an armed VM fails over
