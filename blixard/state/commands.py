@@ -93,13 +93,6 @@ from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
-from blixard.state.replay_levels import (
-    BACKGROUND_VERIFICATION_LEVEL,
-    CATCH_UP_LEVEL,
-    FIRMWARE_STATE_LEVEL,
-    INTEGRITY_LEVEL,
-    ROLLBACKS_LEVEL,
-)
 from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import (
@@ -183,7 +176,6 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "cluster/recovery",
         catch_up.audit_fields,
         catch_up.check_proposer,
-        CATCH_UP_LEVEL,
     ),
     FinishScan: CommandSpec(catch_up.finish_scan, "", check_proposer=catch_up.check_proposer),
     SetRestorePause: CommandSpec(
@@ -515,7 +507,6 @@ COMMANDS: Mapping[type, CommandSpec] = {
         audit_descriptions.vm_resource,
         disk_damage.audit_fields,
         permits.check_proposer,
-        INTEGRITY_LEVEL,
     ),
     rollback_commands.RecordCaptures: CommandSpec(
         rollbacks.record_captures,
@@ -527,7 +518,6 @@ COMMANDS: Mapping[type, CommandSpec] = {
         audit_descriptions.vm_resource,
         rollbacks.report_audit_fields,
         permits.check_proposer,
-        ROLLBACKS_LEVEL,
     ),
     rollback_commands.KeepRolledBackDisks: CommandSpec(
         rollbacks.keep,
@@ -539,14 +529,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
         audit_descriptions.vm_resource,
         firmware_state.audit_fields,
         permits.check_proposer,
-        FIRMWARE_STATE_LEVEL,
     ),
     ReportVerification: CommandSpec(
         verification.report,
         verification.audit_resource,
         verification.audit_fields,
         permits.check_proposer,
-        BACKGROUND_VERIFICATION_LEVEL,
     ),
     recovery.RecoverVm: CommandSpec(
         failover.fail_over,
