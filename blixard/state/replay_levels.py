@@ -89,8 +89,6 @@ SNAPSHOT_MIGRATION_LEVEL = 18
 """Feature level that adds snapshots of UEFI and TPM guests, and live migration with snapshots."""
 POOLS_LEVEL = 18
 """Feature level that adds storage pools."""
-BACKGROUND_VERIFICATION_LEVEL = 19
-"""Feature level from which a promoted replica can be verified after the guest has started."""
 NODE_HEALTH_LEVEL = 19
 """Feature level from which nodes report their health, and VMs fail over from unhealthy nodes."""
 POOL_FENCING_LEVEL = 19

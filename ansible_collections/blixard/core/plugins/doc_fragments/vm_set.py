@@ -25,12 +25,12 @@ options:
             started.
           - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(vms[].image),
             or else O(vms[].disk) and either O(vms[].cdrom) or network boot in O(vms[].boot_order).
-          - V(running) is an alias of V(started). Added in version 0.11.0.
+          - V(running) is an alias of V(started).
           - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
-            VM cannot be paused. Added in version 0.2.0.
+            VM cannot be paused.
           - V(restarted) shuts the guest down within O(vms[].stop_timeout), or immediately with O(vms[].force=true),
             and starts it again. A stopped VM is started. This is the only state that is not idempotent,
-            so the task always reports a change. Added in version 0.2.0.
+            so the task always reports a change.
           - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
             shut down within O(vms[].stop_timeout), or immediately with O(vms[].force=true).
           - The default is V(present).
@@ -54,8 +54,7 @@ options:
           - The complete, ordered list of network interfaces. Interfaces that are not listed are removed.
             Interfaces are added, removed and reconnected while the VM runs. Removal requires the guest's
             cooperation.
-          - By default, a new VM has one interface on the network V(user). Changing the interfaces of
-            an existing VM was added in version 0.2.0.
+          - By default, a new VM has one interface on the network V(user).
         type: list
         elements: dict
         suboptions:
@@ -63,8 +62,7 @@ options:
             description:
               - Network to connect to. V(user) allows outbound connections through the host and no inbound
                 connections. V(nat) also allows connections between its VMs and their host. Other networks
-                come from M(blixard.core.blixard_network) or the node's configuration. V(nat) and other
-                networks were added in version 0.2.0.
+                come from M(blixard.core.blixard_network) or the node's configuration.
             type: str
             default: user
           mac:
@@ -303,15 +301,14 @@ options:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
             has created the domain. V(agent) means that qemu-guest-agent is connected.
-          - V(detached) means that the guest has released all volumes removed from O(vms[].disks). Added
-            in version 0.9.0.
+          - V(detached) means that the guest has released all volumes removed from O(vms[].disks).
           - V(updated) means that the node has applied each change that does not have to wait. V(disks_moved)
             means that all disks are in their requested pools. V(applied) means that no change is pending,
-            not even for a restart or an unreachable node. Added in version 0.14.0.
-          - V(copied) means that no live restore or live import is in progress. Added in version 0.17.0.
+            not even for a restart or an unreachable node.
+          - V(copied) means that no live restore or live import is in progress.
           - V(cloud_init) means that cloud-init has finished in the guest's current boot. The task fails
             with cloud-init's errors, such as a failed C(runcmd). The condition needs no guest agent,
-            but the permission to read the console. Added in version 0.18.0.
+            but the permission to read the console.
         type: list
         elements: str
         choices:
@@ -344,7 +341,6 @@ options:
             that option for a large VM, or use M(blixard.core.blixard_vm_migrate).
           - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
             VM is placed automatically.
-          - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
       clone_of: &id021
         description:
@@ -354,11 +350,10 @@ options:
           - A running source keeps running, and its disks are copied as of a single point in time. A stopped
             source cannot start until the copy is complete. Increase O(wait_timeout) for large disks.
           - The clone starts on a node that O(vms[].placement) allows. On a shared pool, clones spread
-            like new VMs. Other clones stay on the source's node if they may. Added in version 0.17.0.
+            like new VMs. Other clones stay on the source's node if they may.
           - Volumes are named after the clone. For the clone V(web2) of V(web1), the volume V(data) is
             copied to V(data-web2), and V(web1-data) to V(web2-data). With O(vms[].disks), only the listed
             copies are created.
-          - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists, and with O(vms[].state=absent).
         type: str
       from_snapshot: &id022
@@ -390,8 +385,6 @@ options:
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
           - A live change uses the guest's balloon driver, which Linux includes.
         type: str
-        aliases:
-          - memory_mib
       max_vcpus: &id027
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
@@ -406,8 +399,6 @@ options:
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is O(vms[].memory).
           - V(0) means the same as O(vms[].memory).
         type: str
-        aliases:
-          - max_memory_mib
       cpu_model: &id029
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
@@ -432,8 +423,6 @@ options:
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is the image's
             virtual size.
         type: str
-        aliases:
-          - disk_mib
       cdrom: &id032
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).

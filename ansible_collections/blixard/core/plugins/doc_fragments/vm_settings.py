@@ -37,8 +37,6 @@ options:
       - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
       - A live change uses the guest's balloon driver, which Linux includes.
     type: str
-    aliases:
-      - memory_mib
   max_vcpus:
     description:
       - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
@@ -54,8 +52,6 @@ options:
       - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is O(memory).
       - V(0) means the same as O(memory).
     type: str
-    aliases:
-      - max_memory_mib
     version_added: 0.2.0
   cpu_model:
     description:
@@ -81,8 +77,6 @@ options:
       - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is the image's virtual
         size.
     type: str
-    aliases:
-      - disk_mib
   cdrom:
     description:
       - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file). Empty:
