@@ -21,7 +21,6 @@ options:
     description: Name of the VM.
     type: str
     required: true
-    aliases: [vm]
   snapshot:
     description: >-
       Name of the snapshot. The same characters are allowed as in VM names. Required unless
@@ -34,7 +33,7 @@ options:
       - V(absent) deletes the snapshot.
       - V(reverted) reverts the VM to the snapshot on every run. All changes since the snapshot are
         lost.
-      - V(pruned) only applies O(keep). Added in version 0.11.0.
+      - V(pruned) only applies O(keep).
     type: str
     choices: [present, absent, reverted, pruned]
     default: present
