@@ -16,7 +16,6 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.security import cedar, cedar_validator
 from blixard.security.cedar_validator import Job, Verdict
@@ -40,7 +39,7 @@ async def check_policy(
     :param callers: the names of all tokens and certificates.
     :raises BlixardError: INVALID_ARGUMENT if the text is invalid, or too costly to validate.
     """
-    await in_thread(lambda: cedar.check_limits(text))
+    await asyncio.to_thread(cedar.check_limits, text)
     job = Job(text=text, methods=dict(methods), callers=tuple(callers))
     try:
         # One subprocess at a time, so that the memory limit holds for the node.

@@ -16,7 +16,7 @@ from tests.support.clusters.operated import OperatedCluster
     ("line", "warning"),
     [
         ("vm update shop --label owner=dba", "schedule"),
-        ("vm update shop --label tier=db,owner=dba", "tier=db,owner=dba"),
+        ("vm update shop --label tier=db,owner=dba", "has the single value"),
         ("token create --name ci --role viewer --ttl 0", "--ttl 0"),
     ],
 )
