@@ -66,7 +66,7 @@ def fleet(vms: int) -> Iterator[Fleet]:
 def _start_local_vms(client: Client, root: Path, names: list[str]) -> None:
     (disk := root / "disk.raw").write_bytes(b"disk".ljust(2**20))
     client.set_placement_rules(PlacementRules(enforced=False), ["enforced"])
-    client.upload_image(disk, "debian", "13")
+    client.upload_image(disk, "debian", "13", tenant="shared")
     for name in names:
         client.create_vm(VmSpec(name=name, image="debian:13", memory_mib=128), power=Power.RUNNING)
     for name in names:

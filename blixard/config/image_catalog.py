@@ -101,7 +101,7 @@ def parse_entry(text: str) -> CatalogEntry | None:
             checksums.parse(checksum)
     except (ValueError, BlixardError):
         return None
-    if not 0 < len(version) <= VERSION_LENGTH_MAX:
+    if validate.image_tenant(reference) or not 0 < len(version) <= VERSION_LENGTH_MAX:
         return None
     metadata = _METADATA_BY_FILE.get(_file_name(url), {})
     return CatalogEntry(name=name, version=version, url=url, checksum=checksum, metadata=metadata)

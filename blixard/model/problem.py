@@ -84,6 +84,7 @@ class ProblemKind(StrEnum):
     POOL_DEGRADED = "pool_degraded"
     POOL_SPACE_LOW = "pool_space_low"
     IMAGE_DAMAGED = "image_damaged"
+    CATALOG_NAME_TAKEN = "catalog_name_taken"
     HA_DISARMED = "ha_disarmed"
     SPLIT_BRAIN = "split_brain"
     GUEST_ON_WRONG_NODE = "guest_on_wrong_node"

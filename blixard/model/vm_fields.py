@@ -214,6 +214,7 @@ FIELDS: tuple[Field, ...] = (
             "Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version "
             "selects the newest version that belongs to the VM's tenant or is shared, at the time "
             "the VM is created. A missing NAME:VERSION is pulled from the image catalogue. "
+            "For another tenant's image, write TENANT/NAME:VERSION. "
             "A new VM without an image gets an empty root disk, and needs a "
             "disk size and either a CD-ROM or network boot."
         ),

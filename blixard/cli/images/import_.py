@@ -109,7 +109,7 @@ async def import_(
     again.
 
     Examples:
-        blixard image import debian.qcow2 --name debian --version 12
+        blixard image import debian.qcow2 --name debian --version 12.9
         blixard image import https://example.org/d.qcow2 --name d --version 1
     """
     if bool(source) == bool(on_node):

@@ -118,7 +118,7 @@ def token_id(value: str, field: str = "id") -> None:
 
 
 def image_reference(value: str, field: str = "spec.image") -> tuple[str, str, str]:
-    """Split NAME, NAME:VERSION or sha256:HEX into (name, version, sha256), '' where absent.
+    """Split [TENANT/]NAME[:VERSION] or sha256:HEX into (name, version, sha256), '' where absent.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -128,10 +128,19 @@ def image_reference(value: str, field: str = "spec.image") -> tuple[str, str, st
     if head == "sha256" and colon:
         sha256(tail, field)
         return "", "", tail
+    if owner := image_tenant(head):
+        tenant(owner, field, shared=True)
+        head = head.removeprefix(f"{owner}/")
     image_name(head, field)
     if colon:
         image_version(tail, field)
     return head, tail, ""
+
+
+def image_tenant(reference: str) -> str:
+    """Return the tenant that an image reference names, or ''."""
+    owner, slash, _ = reference.partition("/")
+    return owner if slash else ""
 
 
 def string_map(
@@ -459,7 +468,8 @@ IMAGE_VERSION = _string_rule(image_version, _IMAGE_VERSION.pattern)
 IMAGE_REFERENCE = _string_rule(
     image_reference,
     f"sha256:{_SHA256.pattern}"
-    f"|(?!sha256(?::|$))(?:{_IMAGE_NAME.pattern})(?::(?:{_IMAGE_VERSION.pattern}))?",
+    f"|(?:(?:{_DNS_LABEL.pattern})/)?"
+    f"(?!sha256(?::|$))(?:{_IMAGE_NAME.pattern})(?::(?:{_IMAGE_VERSION.pattern}))?",
 )
 SHA256 = _string_rule(sha256, _SHA256.pattern)
 TOKEN_ID = _string_rule(token_id, _TOKEN_ID.pattern)

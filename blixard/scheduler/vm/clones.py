@@ -252,7 +252,7 @@ def _cdrom_reference(source: VmRecord) -> str:
 
 
 def _check_image(source: VmRecord, desired: DesiredVm) -> None:
-    wanted = desired.spec.image
+    wanted = desired.spec.image.rpartition("/")[2]
     known_names = {source.spec.image, source.image, source.image.partition(":")[0]}
     if "image" in desired.given and wanted not in {*known_names, f"sha256:{source.image_sha256}"}:
         raise BlixardError(

@@ -21,7 +21,13 @@ from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks, static_addresses
-from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
+from blixard.scheduler.vm.disks import (
+    check_disc_tenants,
+    check_image_available,
+    check_image_tenant,
+    find_image,
+    resolve_media,
+)
 from blixard.scheduler.vm.image_requirements import check_cpu_level, requirement_warnings
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.machine_layout import usable_layout
@@ -46,6 +52,11 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
             field="state",
         )
     image = _root_image(state, desired)
+    if not desired.has_saved_spec:
+        source = state.vm(desired.clone_of)
+        check_disc_tenants(state, desired.spec, source, desired.tenant)
+        if source is None and image is not EMPTY_BASE:
+            check_image_tenant(image, desired.spec.image, "spec.image", desired.tenant)
     spec = _with_defaults(state, desired, image)
     spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)

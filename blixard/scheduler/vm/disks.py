@@ -385,29 +385,61 @@ def find_image(state: ClusterState, reference: str, field: str, tenant: str) -> 
     """Resolve an image reference for a VM of `tenant` ('' if the tenant is not known yet).
 
     A reference without a version means the newest version among the tenant's own images and the
-    shared images. Other tenants' images are left out, so that a caller with access to all tenants
-    does not boot such an image by accident.
+    shared images, or among those of the tenant that the reference names. An exact version is found
+    in any tenant, because authorization and restores need that. See `check_image_tenant`.
 
     :raises BlixardError: NOT_FOUND.
     """
-    owners = (tenant, SHARED) if tenant else ()
     name, version, sha256 = validate.image_reference(reference, field)
+    named_tenant = validate.image_tenant(reference)
+    owners = (named_tenant,) if named_tenant else (tenant, SHARED) if tenant else ()
     if sha256:
-        resolved = state.image_by_content(sha256)
+        records = state.images_by_content(sha256)
+        resolved = min(records, key=lambda image: image.owner not in owners, default=None)
     elif version:
         resolved = state.images.get(f"{name}:{version}")
     else:
         resolved = state.newest_image(name, owners)
-        if resolved is None and (other := state.newest_image(name)) is not None:
+        if resolved is None and not named_tenant and (other := state.newest_image(name)):
             raise BlixardError(
                 Code.NOT_FOUND,
                 f"tenant {tenant} has no image {name}, and no shared image has that name: to use "
-                f"the image of tenant {other.owner}, specify {other.key}",
+                f"the image of tenant {other.owner}, specify {other.owner}/{other.key}",
                 field=field,
             )
-    if resolved is None:
+    if resolved is None or named_tenant not in {"", resolved.owner}:
         known = ", ".join(image.key for image in state.images_sorted()[:5]) or "none yet"
         raise BlixardError(
             Code.NOT_FOUND, f"there is no image {reference} (images: {known})", field=field
         )
     return resolved
+
+
+def check_image_tenant(image: ImageRecord, reference: str, field: str, tenant: str) -> None:
+    """Refuse another tenant's image, unless the reference names that tenant or the content.
+
+    Image names are unique in the cluster, and any tenant can take a free name. A name alone
+    therefore does not say whose system gets the VM's user-data and network.
+
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
+    is_explicit = reference.startswith("sha256:") or validate.image_tenant(reference)
+    if tenant and not is_explicit and image.owner not in {tenant, SHARED}:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"image {image.key} belongs to tenant {image.owner}, and the VM to tenant {tenant}: "
+            f"if you trust that image, specify {image.owner}/{image.key}, or give it to the tenant "
+            f"{SHARED}",
+            field=field,
+        )
+
+
+def check_disc_tenants(
+    state: ClusterState, spec: VmSpec, record: VmRecord | None, tenant: str
+) -> None:
+    """Apply `check_image_tenant` to each disc that is not in the drive of `record` already."""
+    for drive in ("cdrom", "drivers"):
+        reference, field = getattr(spec, drive), f"spec.{drive}"
+        if reference and not (record and is_same_disc(record, reference, drive)):
+            image = find_image(state, reference, field, tenant)
+            check_image_tenant(image, reference, field, tenant)

@@ -8,7 +8,7 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import RebuildVm
 from blixard.model.volume import MIB
-from blixard.scheduler.vm.disks import check_image_available, find_image
+from blixard.scheduler.vm.disks import check_image_available, check_image_tenant, find_image
 from blixard.scheduler.vm.image_requirements import check_cpu_level, requirement_warnings
 from blixard.scheduler.vm.update import is_equivalent
 from blixard.state.cluster import ClusterState
@@ -28,6 +28,7 @@ def plan_rebuild(
     if is_equivalent(vm, "image", reference):
         return None, ()
     image = find_image(state, reference, "image", vm.owner)
+    check_image_tenant(image, reference, "image", vm.owner)
     if image.is_iso:
         raise invalid("image", f"image {image.key} is an ISO file, not a disk image")
     check_image_available(state, image, vm.node, "image")

@@ -42,7 +42,12 @@ from blixard.scheduler.vm import (
     spec_checks,
     static_addresses,
 )
-from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
+from blixard.scheduler.vm.disks import (
+    check_disc_tenants,
+    check_image_unchanged,
+    is_same_disc,
+    resolve_media,
+)
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.tenant_transfer import (
     TenantTransfer,
@@ -246,6 +251,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     merged = _merge_spec(state, record, desired)
     owner = record.owner
     new_owner = desired.new_tenant if desired.new_tenant != owner else ""
+    check_disc_tenants(state, merged, record, new_owner or owner)
     media = resolve_media(
         state,
         merged,

@@ -92,7 +92,7 @@ class CatalogPuller:
                 Code.FAILED_PRECONDITION,
                 f"{ctx.node_ctx.node} cannot pull {entry.reference} from the image catalogue: "
                 f"{error}. Try again, check the settings images.proxy and images.catalog, or "
-                "import a file under this name",
+                "import a file under this name for the tenant shared",
             ) from error
 
 
@@ -109,19 +109,16 @@ def _require_entry(ctx: CallContext, reference: str) -> CatalogEntry:
 
 
 def _existing_image(ctx: CallContext, record: ImageRecord) -> r.ImportProgress:
+    if record.owner != SHARED:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{record.key} is an image of tenant {record.owner}, and not the catalogue's: "
+            f"`blixard image pull {record.key} --refresh` adds the vendor's file as a dated "
+            "version",
+            field="version",
+        )
     is_retry = ctx.stored_outcome() is not None
-    image, warnings = views.image(record, ctx.node_ctx.state), _owner_warnings(record, SHARED)
-    return last_item(r.ImageReply(image=image, changed=is_retry, warnings=warnings))
-
-
-def _owner_warnings(record: ImageRecord, tenant: str) -> tuple[str, ...]:
-    """Warn a caller who expects the vendor's file for `tenant`, and gets another tenant's file."""
-    if record.owner in {tenant, SHARED}:
-        return ()
-    return (
-        f"{record.key} is an image of tenant {record.owner}, and not the catalogue's: "
-        f"`blixard image pull {record.key} --refresh` adds the vendor's file for all tenants",
-    )
+    return last_item(r.ImageReply(image=views.image(record, ctx.node_ctx.state), changed=is_retry))
 
 
 def _find_pulled(state: ClusterState, entry: CatalogEntry, sums: Checksums) -> ImageRecord | None:
@@ -156,15 +153,10 @@ def with_catalog_advice(
     """Make a handler that creates VMs report that the catalogue has a missing image."""
 
     async def handle(ctx: CallContext, request: VmRequestT) -> ReplyT:
-        image, state = request.spec.image, ctx.node_ctx.state
-        if image not in ctx.node_ctx.image_ports.catalog:
-            return await handler(ctx, request)
-        if image in state.images and state.vm(request.spec.name) is None:
-            ctx.warnings.extend(_owner_warnings(state.images[image], ctx.new_vm_owner()))
         try:
             return await handler(ctx, request)
         except BlixardError as error:
-            add_pull_advice(ctx, error, image)
+            add_pull_advice(ctx, error, request.spec.image)
             raise
 
     return handle

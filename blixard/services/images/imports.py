@@ -33,6 +33,7 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.progress import last_item, stream_import
 from blixard.services.images.records import (
     ImportRequest,
+    check_catalog_name,
     check_same_source,
     decide_put,
     find_same_content,
@@ -195,6 +196,7 @@ class ImageImportService:
         if outcome is not None:
             image = None if record is None else views.image(record, ctx.node_ctx.state)
             return r.ImageReply(image=image, changed=True)
+        check_catalog_name(ctx, request)
         if record is None:
             return None
         check_same_source(record, sums)

@@ -36,6 +36,7 @@ def image_record(
     stored: StoredImage,
 ) -> ImageRecord:
     """Return the record for an image in this node's store."""
+    check_catalog_name(ctx, request)  # The image may have been deleted during the transfer.
     return ImageRecord(
         name=request.name,
         version=request.version,
@@ -61,6 +62,29 @@ def _record_tenant(
         return UNSET
     new = ctx.new_owner()
     return request.tenant or new
+
+
+def check_catalog_name(ctx: CallContext, request: ImportRequest | r.ApplyVmImageRequest) -> None:
+    """Reserve the names of the image catalogue for the tenant `shared`.
+
+    An image that has such a name already can stay with its tenant.
+
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
+    key = f"{request.name}:{request.version}"
+    if key not in ctx.node_ctx.image_ports.catalog or request.tenant == SHARED:
+        return
+    old = ctx.node_ctx.state.images.get(key)
+    if old is not None and request.tenant in {"", old.owner}:
+        return
+    remedy = "choose another name or version"
+    if not ctx.call.principal.tenants:
+        remedy += ", or set the tenant shared if this is the vendor's file"
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"the name {key} is reserved for the image catalogue: {remedy}",
+        field="version",
+    )
 
 
 def leaves_shared_image_unchanged(request: Value, state: ClusterState) -> bool:

@@ -27,6 +27,7 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.services.images.records import (
     ApplyMemo,
+    check_catalog_name,
     check_same_source,
     decide_placement,
     decide_put,
@@ -97,6 +98,7 @@ class ImageService:
         self, ctx: CallContext, request: r.ApplyVmImageRequest, key: str
     ) -> r.ApplyVmImageReply:
         node_ctx = ctx.node_ctx
+        check_catalog_name(ctx, request)
         sums, stored = image_sources.expected_checksums(request), None
         old = node_ctx.state.images.get(key)
         if old is not None:

@@ -20,7 +20,7 @@ from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityRule
 from blixard.model.standby import EVERY_SECONDS, Protect
 from blixard.model.syntax.sizes import format_mib
-from blixard.model.tenant import DEFAULT
+from blixard.model.tenant import DEFAULT, SHARED
 from blixard.model.vm import DiskSpec, Graphics, NicSpec
 from blixard.model.vm_fields import FIELDS, Kind
 from blixard.model.volume import MIB, VolumeRecord
@@ -137,6 +137,17 @@ def vm_options(vm: VmRecord, image: ImageRecord | None) -> Options:
         field.option_name: _KIND_FORMATS.get(field.kind, _plain)(value)
         for field in FIELDS
         if not field.secret and (value := getattr(vm.spec, field.name)) != defaults[field.name]
+    }
+
+
+def foreign_images(vm: VmRecord, images: Mapping[str, ImageRecord]) -> Options:
+    """Return the options that refer to other tenants' images, with the names of those tenants."""
+    return {
+        field.option_name: f"{image.owner}/{image.key}"
+        for field in FIELDS
+        if field.kind is Kind.IMAGE
+        and (image := images.get(getattr(vm.spec, field.name))) is not None
+        and image.owner not in {vm.owner, SHARED}
     }
 
 

@@ -201,7 +201,7 @@ class _PlayBuilder:
                 )
         elif vm.name in self._placement.pinned:
             options["node"] = self._variables.if_vm_is_new(vm.name, repr(vm.node))
-        options |= convert.vm_options(vm, image)
+        options |= convert.vm_options(vm, image) | convert.foreign_images(vm, self._state.images)
         if vm.name in self._placement.violating:
             del options["placement"]
         if vm.user_data_fingerprint:

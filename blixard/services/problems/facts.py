@@ -26,6 +26,7 @@ class Facts:
     :param node: the node that gathered the facts.
     :param members: the leader's view of the members, or without quorum the view of `node`.
     :param observations: the newest observations of each node that has reported any.
+    :param catalog: the ``NAME:VERSION`` of each entry in the image catalogue of `node`.
     :param time_zones: the time zones of the backup schedules, by name.
     """
 
@@ -37,6 +38,7 @@ class Facts:
     ca_sha256: str = ""
     members: tuple[Member, ...] = ()
     observations: Mapping[str, NodeObservations] = field(default_factory=dict)
+    catalog: frozenset[str] = frozenset()
     time_zones: Mapping[str, tzinfo] = field(default_factory=dict)
 
     @property

@@ -122,6 +122,7 @@ class ProblemService:
             ca_sha256=node_ctx.ca_sha256,
             members=members,
             observations=observations,
+            catalog=frozenset(node_ctx.image_ports.catalog),
         )
 
     async def _gather_observations(self, node_ctx: NodeContext) -> dict[str, r.NodeObservations]:

@@ -11,6 +11,7 @@ from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
+from blixard.model.tenant import SHARED
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
@@ -170,6 +171,26 @@ def damaged_images(facts: Facts) -> Iterator[Problem]:
                     f"check the disks of {nodes}. The image is repaired from another node"
                     if is_repairable
                     else "import the same file again, under the same name and version"
+                ),
+                tenant=image.owner,
+            )
+
+
+def taken_catalog_names(facts: Facts) -> Iterator[Problem]:
+    """Report the tenants' images that keep the catalogue from using one of its names."""
+    for key in sorted(facts.catalog):
+        image = facts.state.images.get(key)
+        if image is not None and image.owner != SHARED:
+            yield Problem(
+                kind=ProblemKind.CATALOG_NAME_TAKEN,
+                subject=f"image/{key}",
+                severity=Severity.INFO,
+                summary=f"image {key} of tenant {image.owner} has a name of the image catalogue",
+                detail="other tenants cannot get the vendor's file under this name",
+                remedy=facts.privileged(
+                    "if this is the vendor's file, import it again for the tenant shared. "
+                    "Otherwise import it under another name, and delete this image when no VM "
+                    "uses it"
                 ),
                 tenant=image.owner,
             )

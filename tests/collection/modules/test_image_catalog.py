@@ -64,5 +64,4 @@ def test_a_new_cluster_pulls_each_image_once(
     assert not vms()["changed"] and not image(catalog="present")["changed"]
     assert task("vm", name="web9", image="debian:13", memory=64)["changed"]
     assert "cannot pull alma:10" in image(catalog="latest", fails=True)["msg"]
-    task("image", name="alma", version="10", tenant="acme")
-    assert "tenant acme" in image(catalog="present")["warnings"][0]
+    assert "reserved" in task("image", name="alma", version="10", tenant="acme", fails=True)["msg"]

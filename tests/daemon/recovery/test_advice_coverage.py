@@ -42,6 +42,7 @@ HOST_COMMANDS = {
 }
 """The kinds that advise only other programs. `HOST_TESTS` runs these on lab hosts."""
 WITHOUT_COMMANDS = {
+    "catalog_name_taken",
     "duplicate_address",
     "image_damaged",
     "link_down",

@@ -320,11 +320,43 @@ async def test_image_name_without_a_version_never_selects_another_tenants_image(
     assert node.vm("newer").image == "tiny:10"
     await node.upload(b"only" * 200, name="only", tenant="acme")
     with pytest.raises(
-        BlixardError, match="to use the image of tenant acme, specify only:1"
+        BlixardError, match="to use the image of tenant acme, specify acme/only:1"
     ) as caught:
         await node.apply("other", image="only")
     assert caught.value.code is Code.NOT_FOUND
-    await node.apply("other", image="only:1")
+    await node.apply("other", image="acme/only")
+    assert node.vm("other").image == "only:1"
+
+
+async def test_another_tenants_image_must_be_named_with_its_tenant(node: InProcessNode) -> None:
+    await node.upload(b"only" * 200, name="only", tenant="acme")
+    await node.apply("old", image="tiny", disk_mib=8, state=DesiredState.STOPPED)
+
+    def rebuild(image: str) -> Any:
+        request = r.RebuildVmRequest(name="old", image=image, dry_run=True)
+        return node.call("VmService/RebuildVm", request)
+
+    uses = (
+        lambda image: node.apply("root", image=image),
+        lambda image: node.apply("disc", image="tiny", cdrom=image),
+        lambda image: node.apply("old", drivers=image),
+        rebuild,
+    )
+    for use in uses:
+        with pytest.raises(BlixardError, match="if you trust that image, specify acme/only:1"):
+            await use("only:1")
+        with pytest.raises(BlixardError, match="there is no image other/only:1"):
+            await use("other/only:1")
+        await use("acme/only:1")
+    assert (node.vm("root").spec.image, node.vm("disc").spec.cdrom) == ("only:1", "only:1")
+    # A task that describes an existing VM needs no edit.
+    for image in ("only:1", "acme/only:1"):
+        assert not (await node.apply("root", image=image)).changed
+        assert not (await node.apply("disc", cdrom=image)).changed
+    await node.apply("hash", image=f"sha256:{node.state.images['only:1'].sha256}")
+    with pytest.raises(BlixardError, match="there is no image acme/only:1"):
+        request = r.CreateVmRequest(spec=VmSpec(name="theirs", image="acme/only:1"))
+        await node.call("VmService/CreateVm", request, **OTHER)
 
 
 async def test_name_used_by_another_tenant_is_refused_without_details(node: InProcessNode) -> None:

@@ -26,6 +26,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.images.vendor import Vendor, vendor_server
 from tests.support.security.certificates import certificates
 
+APPLY = "VmImageService/ApplyVmImage"
 FETCH = "VmImageService/FetchVmImage"
 ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
 _BSD_LINES = "# {name}: 4096 bytes\nSHA256 ({name}) = {sha256}\n"
@@ -156,13 +157,34 @@ async def create_vm(node: InProcessNode, **caller: Any) -> Any:
     return await node.call("VmService/CreateVm", request, **caller)
 
 
-async def test_a_tenants_own_image_wins_with_a_warning(node: InProcessNode, vendor: Vendor) -> None:
-    await pull(node, ACME, from_catalog=False, url=f"{vendor.origin}/disk.raw")
-    existing = await pull(node)
-    assert (existing.changed, existing.image.tenant) == (False, "acme")
-    assert "tenant acme" in existing.warnings[0]
-    assert existing.warnings[0] in (await create_vm(node)).warnings
+async def test_catalogue_names_are_reserved_for_shared(node: InProcessNode, vendor: Vendor) -> None:
+    url = f"{vendor.origin}/disk.raw"
+    for caller in (ACME, {}):
+        error = await refusal(pull(node, caller, from_catalog=False, url=url))
+        assert "os:1 is reserved for the image catalogue" in error.message
+    assert vendor.requests == []
+    assert "reserved" in (await refusal(node.upload(b"own" * 200, name="os"))).message
+    image = (await pull(node, from_catalog=False, url=url, tenant="shared")).image
+    transfer = r.ApplyVmImageRequest(name="os", version="1", sha256=image.sha256, tenant="acme")
+    assert "reserved" in (await refusal(node.call(APPLY, transfer))).message
+
+
+async def test_image_that_is_older_than_the_entry_serves_only_its_tenant(
+    node: InProcessNode, vendor: Vendor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.delitem(node.runtime.node_ctx.image_ports.catalog, "os:1")
+        image = (await pull(node, ACME, from_catalog=False, url=f"{vendor.origin}/disk.raw")).image
+    assert "an image of tenant acme" in (await refusal(pull(node))).message
+    assert "belongs to tenant acme" in (await refusal(create_vm(node))).message
+    assert (await create_vm(node, **ACME)).vm.image == "os:1"
+    unchanged = r.ApplyVmImageRequest(name="os", version="1", sha256=image.sha256)
+    assert not (await node.call(APPLY, unchanged, **ACME)).changed
+    problems = (await node.call("ProblemService/ListProblems", r.ListProblemsRequest())).problems
+    assert [p.subject for p in problems if p.kind == "catalog_name_taken"] == ["image/os:1"]
     assert (await pull(node, refresh=True)).image.tenant == "shared"
+    await pull(node, from_catalog=False, url=f"{vendor.origin}/disk.raw", tenant="shared")
+    assert (await pull(node)).image.tenant == "shared"
 
 
 async def test_invalid_pulls_and_the_listing(node: InProcessNode, vendor: Vendor) -> None:

@@ -112,6 +112,12 @@ async def test_the_task_of_a_paused_vm_does_not_resume_it(node: InProcessNode) -
     assert reply.warnings == ("VM web1 is paused, so its task sets no power state",)
 
 
+async def test_another_tenants_image_is_exported_with_its_tenant(node: InProcessNode) -> None:
+    await node.apply("guest", image="default/tiny:1", tenant="lab")
+    reply = await node.call(EXPORT, EVERYTHING)
+    assert "image: default/tiny:1" in reply.playbook.replace('"', "").replace("'", "")
+
+
 async def test_images_with_similar_names_get_different_variables(node: InProcessNode) -> None:
     for name in ("a-b", "a.b"):
         await node.upload(b"\1" * 4096, name=name)

@@ -140,6 +140,10 @@ def add_unreplicated_volume(world: World) -> None:
     world.change_vm(spec=replace(world.vm().spec, disks=(DiskSpec(volume="data", size_mib=1),)))
 
 
+def reserve_image_name(world: World) -> None:
+    world.catalog = frozenset({"tiny:1", "unused:1"})
+
+
 def damage_image(world: World) -> None:
     world.put("images", "tiny:1", replace(world.state.images["tiny:1"], damaged=("n2",)))
 
@@ -370,6 +374,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("pool_degraded", "pool/nas", "ceph health", [lambda world: world.add_pool(warning="full")]),
     ("pool_space_low", "pool/nas", "enlarge", [lambda world: world.add_pool(size_mib=100)]),
     ("image_damaged", "image/tiny:1", "repaired from another node", [damage_image]),
+    ("catalog_name_taken", "image/tiny:1", "for the tenant shared", [reserve_image_name]),
     ("maintenance_lock", "cluster", "lock release alice",
      [lambda world: world.commit(AcquireMaintenanceLock(owner="alice"))]),
     ("restore_pause", "cluster", "recovery resume",

@@ -28,6 +28,7 @@ class World(HaCluster):
     def __init__(self, size: int = 3) -> None:
         super().__init__(size)
         self.has_quorum = True
+        self.catalog: frozenset[str] = frozenset()
         self.clocks: dict[str, MemberClock] = {}
         self.observations = dict.fromkeys(self.names, NodeObservations())
         self.add_vm()
@@ -49,6 +50,7 @@ class World(HaCluster):
             has_quorum=self.has_quorum,
             members=members,
             observations=self.observations,
+            catalog=self.catalog,
         )
 
     def problems(self, *tenants: str) -> list[Problem]:

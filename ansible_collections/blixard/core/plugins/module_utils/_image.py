@@ -63,11 +63,10 @@ def _from_catalog(client, params, check_mode):
     params = dict(params, catalog=None, tenant=None)
     existing = _lookup(client, params)
     if existing and not refresh:
-        result = ensure(client, _with_catalog_metadata(params, existing), check_mode)
         if existing["tenant"] != "shared":
-            warning = "{0} is an image of tenant {1}, and not the catalogue's".format(reference, existing["tenant"])
-            result.setdefault("warnings", []).append(warning)
-        return result
+            message = "{0} is an image of tenant {1}, and not the catalogue's: latest adds the vendor's file as a dated version"
+            raise ApiError("failed_precondition", message.format(reference, existing["tenant"]), field="catalog")
+        return ensure(client, _with_catalog_metadata(params, existing), check_mode)
     url = require_entry(client, reference)["url"]
     if check_mode and existing:
         warning = "{0}: check mode does not ask the image catalogue's vendor for a new file".format(reference)
