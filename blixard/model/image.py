@@ -143,6 +143,12 @@ class Image(Value, frozen=True):
     is_iso: bool = False
 
 
+def version_numbers(version: str) -> tuple[int, ...]:
+    """Return the numbers of a version such as 24.04 or 2026-12-31; () for other versions."""
+    parts = version.replace("-", ".").split(".")
+    return tuple(map(int, parts)) if all(map(str.isdecimal, parts)) else ()
+
+
 def restored_image_name(name: str) -> str:
     """Return the name under which a restore stores a backup's copy of a catalogue image."""
     return f"{name[:50]}-restored"

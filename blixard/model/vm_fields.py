@@ -249,7 +249,8 @@ FIELDS: tuple[Field, ...] = (
         name="memory_mib",
         type=FieldType.INTEGER,
         help=(
-            "Memory of the guest. A change up to max_memory_mib applies to a running guest "
+            "Memory of the guest. The default rises to the minimum that the image asks for. "
+            "A change up to max_memory_mib applies to a running guest "
             "immediately."
         ),
         example="2048",

@@ -22,7 +22,7 @@ from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
 from blixard.model.governing import PolicyRecord, QuotaRecord
-from blixard.model.image import ImageRules
+from blixard.model.image import ImageRules, version_numbers
 from blixard.model.maintenance import MaintenanceLock
 from blixard.model.network import NetworkRecord
 from blixard.model.offsite import OffsiteCopyRecord
@@ -257,12 +257,17 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         )
 
     def newest_image(self, name: str, owners: Collection[str] = ()) -> ImageRecord | None:
-        """Return the most recently recorded image with that name, limited to `owners` if given."""
+        """Return the newest version of an image, limited to `owners` if given.
+
+        That is the highest version if all are numbers or dates, and otherwise the last recorded.
+        """
         versions = [
             image
             for image in self.images_sorted()
             if image.name == name and (not owners or image.owner in owners)
         ]
+        if all(version_numbers(image.version) for image in versions):
+            versions.sort(key=lambda image: version_numbers(image.version))
         return versions[-1] if versions else None
 
     def image_by_content(self, sha256: str) -> ImageRecord | None:

@@ -28,7 +28,11 @@ from blixard.scheduler.vm.disks import (
     find_image,
     resolve_media,
 )
-from blixard.scheduler.vm.image_requirements import check_cpu_level, requirement_warnings
+from blixard.scheduler.vm.image_requirements import (
+    check_cpu_level,
+    minimum_memory_mib,
+    requirement_warnings,
+)
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
@@ -206,6 +210,10 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
     if image is EMPTY_BASE and "graphics" not in desired.given:
         filled["graphics"] = Graphics.VNC  # Few installers use the serial console.
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
+    if "memory_mib" not in desired.given and not desired.clone_of and not desired.has_saved_spec:
+        minimum = minimum_memory_mib(image)
+        minimum = min(minimum, spec.max_memory_mib or minimum)
+        spec = replace(spec, memory_mib=max(spec.memory_mib, minimum))
     disks = spec.disks if "disks" in desired.given else ()
     wanted = spec.nics or (() if "nics" in desired.given else (NicSpec(),))
     return replace(

@@ -45,16 +45,22 @@ def check_cpu_level(
     raise BlixardError(Code.FAILED_PRECONDITION, message, field="spec.image")
 
 
+def minimum_memory_mib(image: ImageRecord) -> int:
+    """Return the least memory that the image asks for, or 0 if it has no valid value."""
+    text = image.metadata.get(MIN_MEMORY_KEY, "")
+    return int(text) if re.fullmatch("[0-9]{1,9}", text) else 0
+
+
 def requirement_warnings(image: ImageRecord, spec: VmSpec) -> tuple[str, ...]:
     """Warn about too little memory, and about requirements that cannot be checked."""
     warnings = []
-    level, minimum = image.metadata.get(CPU_LEVEL_KEY), image.metadata.get(MIN_MEMORY_KEY) or "0"
+    level, minimum = image.metadata.get(CPU_LEVEL_KEY), minimum_memory_mib(image)
     if level and level not in _FEATURES:
         levels = " or ".join(_FEATURES)
         warnings.append(f"{CPU_LEVEL_KEY} of image {image.key} is ignored: use {levels}")
-    if not re.fullmatch("[0-9]{1,9}", minimum):
+    if not minimum and image.metadata.get(MIN_MEMORY_KEY, "").strip("0"):
         warnings.append(f"{MIN_MEMORY_KEY} of image {image.key} is ignored: use a number of MiB")
-    elif spec.memory_mib < int(minimum):
+    elif spec.memory_mib < minimum:
         warnings.append(
             f"image {image.key} asks for at least {minimum} MiB of memory, and the VM has "
             f"{spec.memory_mib} MiB: add memory if the guest fails to boot or to install packages"

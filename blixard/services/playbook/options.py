@@ -25,6 +25,7 @@ from blixard.model.vm import DiskSpec, Graphics, NicSpec
 from blixard.model.vm_fields import FIELDS, Kind
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.scheduler.vm.hardware import PRESETS
+from blixard.scheduler.vm.image_requirements import minimum_memory_mib
 
 Options = dict[str, Any]
 _Format = Callable[[Any], object]
@@ -131,6 +132,8 @@ def vm_options(vm: VmRecord, image: ImageRecord | None) -> Options:
     defaults = {**_VM_DEFAULTS, "hostname": vm.name, "nics": None, **PRESETS.get(vm.spec.os, {})}
     if image is not None:
         defaults["disk_mib"] = -(-image.virtual_size_bytes // MIB)
+        if minimum_memory_mib(image):
+            defaults["memory_mib"] = None  # The image can raise the default, so state the size.
     if not vm.image:
         defaults["graphics"] = Graphics.VNC
     return {

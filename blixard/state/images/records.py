@@ -102,10 +102,9 @@ def _creation_time_ms(state: ClusterState, command: c.Command, name: str) -> int
     A new version must sort after all existing versions of the same name, even if a wrong clock gave
     one of those versions a creation time in the future.
     """
-    newest = state.newest_image(name) if command.level >= CLOCKS_LEVEL else None
-    if newest is None or newest.created_at_ms <= state.clock_ms:
-        return state.clock_ms
-    return newest.created_at_ms + 1
+    times_ms = (image.created_at_ms for image in state.images.values() if image.name == name)
+    last_ms = max(times_ms, default=0) if command.level >= CLOCKS_LEVEL else 0
+    return state.clock_ms if last_ms <= state.clock_ms else last_ms + 1
 
 
 def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[ClusterState, str]:

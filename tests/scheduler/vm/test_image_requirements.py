@@ -83,5 +83,22 @@ def test_every_entry_fits_a_current_or_emulated_cpu(cpu: str) -> None:
     ],
 )
 def test_little_memory_and_invalid_values_only_warn(metadata: dict[str, str], warning: str) -> None:
-    (found,) = plan(metadata, "nehalem").warnings
+    (found,) = plan(metadata, "nehalem", memory_mib=1024).warnings
     assert warning in found
+
+
+@pytest.mark.parametrize(
+    ("image", "fields", "memory_mib"),
+    [
+        ("alma:9", {}, 1536),
+        ("debian:13", {}, 1024),
+        ("fedora:44", {"memory_mib": 512}, 512),
+        ("fedora:44", {"max_memory_mib": 1280}, 1280),
+        ("fedora:44", {"restored": True}, 1024),
+    ],
+)
+def test_the_minimum_memory_raises_the_default(
+    image: str, fields: dict[str, Any], memory_mib: int
+) -> None:
+    body = plan(METADATA[image], "nehalem", **fields).body
+    assert isinstance(body, CreateVm) and body.vm.spec.memory_mib == memory_mib

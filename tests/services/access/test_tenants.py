@@ -328,6 +328,26 @@ async def test_image_name_without_a_version_never_selects_another_tenants_image(
     assert node.vm("other").image == "only:1"
 
 
+@pytest.mark.parametrize(
+    ("imported", "selected"),
+    [
+        (("13", "9", "12"), "13"),
+        (("24.10", "24.04"), "24.10"),
+        (("2027-01-02", "2026-12-31"), "2027-01-02"),
+        (("13-20261231", "13", "12"), "13-20261231"),
+        (("13", "testing", "12"), "12"),
+    ],
+)
+async def test_image_name_selects_the_highest_of_numeric_versions(
+    node: InProcessNode, imported: tuple[str, ...], selected: str
+) -> None:
+    for version in imported:
+        await node.upload(version.encode() * 512, name="os", version=version)
+    await node.apply("new", image="os")
+    shown = await node.call("VmImageService/GetVmImage", r.GetVmImageRequest(name="os"))
+    assert (node.vm("new").image, shown.image.version) == (f"os:{selected}", selected)
+
+
 async def test_another_tenants_image_must_be_named_with_its_tenant(node: InProcessNode) -> None:
     await node.upload(b"only" * 200, name="only", tenant="acme")
     await node.apply("old", image="tiny", disk_mib=8, state=DesiredState.STOPPED)

@@ -77,7 +77,7 @@ def test_clock_that_is_ahead_for_hours_has_no_lasting_effect() -> None:
 
 def test_newest_image_is_the_last_recorded_regardless_of_clocks() -> None:
     log = Log()
-    for version, at_ms in (("10", NOW), ("9", NOW + DAY), ("8", NOW + MINUTE)):
+    for version, at_ms in (("c", NOW), ("b", NOW + DAY), ("a", NOW + MINUTE)):
         image = ImageRecord(
             name="debian",
             version=version,
