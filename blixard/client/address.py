@@ -60,7 +60,7 @@ def parse(text: str) -> Address:
 
 @dataclass(frozen=True, kw_only=True)
 class Credentials:
-    """The credentials for a TLS endpoint: an API token and the cluster's CA certificate (PEM).
+    """The credentials for an endpoint: an API token and the cluster's CA certificate (PEM).
 
     `cert_file` holds a key and a certificate (PEM). Over HTTPS and QUIC, that client certificate
     can replace the token. `caller` is not a credential: it is the name that the client declares for

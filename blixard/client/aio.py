@@ -96,7 +96,7 @@ class AsyncClient(
         ``grpc+unix:///PATH`` or ``ssh://USER@HOST``. Give several, separated by commas or as a
         sequence, to fail over when an endpoint is unreachable. ``dns:NAME`` discovers endpoints in
         DNS, and ``mdns:`` on the local network.
-    :param token: the API token for TLS endpoints.
+    :param token: the API token. TLS endpoints need it, and it applies on every endpoint.
     :param ca_file: PEM file with the cluster's CA certificate; empty uses the system's trust store.
     :param cert_file: PEM file with a client certificate and its key. Replaces the token for https.
     :param caller: the client's name in the audit log, such as ``AWX job 42``.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from blixard.client.address import Address, Credentials, read_ca, tls_context
+from blixard.client.token_check import TokenCheckedEndpoint
 from blixard.model.errors import invalid
 from blixard.model.syntax import validate
 from blixard.transport.endpoint import Endpoint
@@ -20,7 +21,10 @@ def open_wire(address: Address, credentials: Credentials) -> Endpoint:
     has_certificate = credentials.cert_file and address.scheme in {"https", "quic"}
     if address.is_tls and not credentials.token and not has_certificate:
         raise invalid("token", f"{address} requires an API token")
-    return _OPENERS[address.scheme](address, credentials)
+    wire = _OPENERS[address.scheme](address, credentials)
+    if credentials.token and not address.is_tls:
+        return TokenCheckedEndpoint(wire, str(address))
+    return wire
 
 
 def check_searches(addresses: Iterable[Address], credentials: Credentials) -> None:
@@ -42,7 +46,7 @@ def _open_http(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.transport.http.client import HttpClient  # noqa: PLC0415
 
     if address.is_unix:
-        return HttpClient.unix(address.path, caller=credentials.caller)
+        return HttpClient.unix(address.path, token=credentials.token, caller=credentials.caller)
     return HttpClient.tls(
         address.host,
         address.port,
@@ -56,7 +60,7 @@ def _open_grpc(address: Address, credentials: Credentials) -> Endpoint:
     from blixard.transport.grpc.client import GrpcClient  # noqa: PLC0415
 
     if address.is_unix:
-        return GrpcClient.unix(address.path, caller=credentials.caller)
+        return GrpcClient.unix(address.path, token=credentials.token, caller=credentials.caller)
     return GrpcClient.tls(
         address.host,
         address.port,
@@ -82,7 +86,9 @@ def _open_ssh(address: Address, credentials: Credentials) -> Endpoint:
             "endpoint",
             f"{address} needs the Python package paramiko ({error}): pip install paramiko",
         ) from error
-    return HttpClient.from_dialler(Tunnel(address), str(address), caller=credentials.caller)
+    return HttpClient.from_dialler(
+        Tunnel(address), str(address), token=credentials.token, caller=credentials.caller
+    )
 
 
 _OPENERS: dict[str, Callable[[Address, Credentials], Endpoint]] = {

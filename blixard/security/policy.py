@@ -69,8 +69,8 @@ _BY_CALLER_KIND: Mapping[Permission, tuple[str, str]] = {
     _P.CLUSTER_JOIN: ("enrolment", "an enrolment token"),
     _P.CLUSTER_RENEW: ("local", "the daemon of a cluster node"),
     _P.CLUSTER_MIGRATE: ("local", "the daemon of a cluster node"),
-    _P.CLUSTER_ENTER: ("unix", "a local caller on the host's Unix socket"),
-    _P.VM_ALONE: ("unix", "a local caller on the host's Unix socket"),
+    _P.CLUSTER_ENTER: ("unix", "a local caller on the host's Unix socket, without a token"),
+    _P.VM_ALONE: ("unix", "a local caller on the host's Unix socket, without a token"),
 }
 """Permissions that depend on how the caller authenticated, and not on its role.
 

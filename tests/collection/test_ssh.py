@@ -26,12 +26,13 @@ def test_calls_share_a_connection_and_a_lost_reply_is_retried(
     home: SshHome, api: ApiServer, ssh_endpoint: str
 ) -> None:
     client = Client([ssh_endpoint], token="blx_x")
+    api.script("TokenService/WhoAmI", reply({"kind": "token"}))
     api.script(LIST, reply({"vms": []}), reply({"vms": []}), hang_up, reply({"vms": [1]}))
     assert client.call(LIST, {}) == {"vms": []}
     assert client.call(LIST, {}) == {"vms": []}
     assert api.connections == 1
     assert client.call(LIST, {}) == {"vms": [1]}
-    assert "Authorization" not in api.requests[0].headers
+    assert {request.headers["Authorization"] for request in api.requests} == {"Bearer blx_x"}
     client.close()
 
 

@@ -68,8 +68,12 @@ def test_denial_names_the_caller_the_permission_and_the_required_roles() -> None
     [
         (Permission.CLUSTER_JOIN, "enrolment", "an enrolment token"),
         (Permission.CLUSTER_RENEW, "local", "the daemon of a cluster node"),
-        (Permission.CLUSTER_ENTER, "unix", "a local caller on the host's Unix socket"),
-        (Permission.VM_ALONE, "unix", "a local caller on the host's Unix socket"),
+        (
+            Permission.CLUSTER_ENTER,
+            "unix",
+            "a local caller on the host's Unix socket, without a token",
+        ),
+        (Permission.VM_ALONE, "unix", "a local caller on the host's Unix socket, without a token"),
     ],
 )
 def test_some_permissions_depend_on_the_authentication_method(

@@ -18,7 +18,8 @@ ENDPOINT_HELP = (
     "are tried in order. Default: unix:///run/blixard/api.sock."
 )
 CREDENTIAL_HELP = (
-    "API token for https and grpc; quic needs a client certificate. Prefer the environment "
+    "API token. https and grpc need it, and quic needs a client certificate. On a Unix socket and "
+    "over SSH, a token replaces the admin's rights with its own. Prefer the environment "
     "variable, because other users can see arguments with ps."
 )
 CA_FILE_HELP = "CA certificate of the cluster (PEM)."

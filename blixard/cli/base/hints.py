@@ -84,6 +84,8 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
     if error.reason in _ACCESS_BY_REASON:
         return _ACCESS_BY_REASON[error.reason]
     if error.code is Code.UNAUTHENTICATED:
+        if not any(address.is_tls or address.is_search for address in addresses):
+            return "this endpoint needs no token: unset BLIXARD_TOKEN, and omit --token"
         return _AUTHENTICATION_HINT
     if not isinstance(error, Unreachable):
         return ""  # a daemon responded, so its message already explains the problem

@@ -71,9 +71,9 @@ class GrpcClient:
         self._channel: Any = None
 
     @classmethod
-    def unix(cls, path: str | Path, *, caller: str = "") -> GrpcClient:
+    def unix(cls, path: str | Path, *, token: str = "", caller: str = "") -> GrpcClient:
         """Return a client for the daemon that listens on a Unix socket."""
-        return cls(f"unix:{path}", socket_path=str(path), caller=caller)
+        return cls(f"unix:{path}", socket_path=str(path), token=token, caller=caller)
 
     @classmethod
     def tls(cls, host: str, port: int, *, token: str, ca: bytes, caller: str = "") -> GrpcClient:

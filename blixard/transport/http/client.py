@@ -62,14 +62,18 @@ class HttpClient:
         self._session: aiohttp.ClientSession | None = None
 
     @classmethod
-    def unix(cls, path: str | Path, *, caller: str = "") -> HttpClient:
+    def unix(cls, path: str | Path, *, token: str = "", caller: str = "") -> HttpClient:
         """Return a client for the daemon that listens on a Unix socket."""
-        return cls("http://localhost", f"unix:{path}", socket_path=str(path), caller=caller)
+        return cls(
+            "http://localhost", f"unix:{path}", socket_path=str(path), token=token, caller=caller
+        )
 
     @classmethod
-    def from_dialler(cls, dialler: Dialler, address: str, *, caller: str = "") -> HttpClient:
+    def from_dialler(
+        cls, dialler: Dialler, address: str, *, token: str = "", caller: str = ""
+    ) -> HttpClient:
         """Return a client that reaches a Unix socket through `dialler`, and owns the dialler."""
-        return cls("http://localhost", address, dialler=dialler, caller=caller)
+        return cls("http://localhost", address, dialler=dialler, token=token, caller=caller)
 
     @classmethod
     def tls(

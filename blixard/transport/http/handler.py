@@ -153,7 +153,8 @@ class Handler:
 
     def _authenticate(self, request: web.BaseRequest, *, rate_limited: bool = True) -> Principal:
         connection = request.get_extra_info("socket")
-        if connection is not None and connection.family == socket.AF_UNIX:
+        is_unix = connection is not None and connection.family == socket.AF_UNIX
+        if is_unix and "Authorization" not in request.headers:
             credentials = connection.getsockopt(
                 socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size
             )

@@ -27,7 +27,7 @@ METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _DESCRIPTION = (
     "Every method of `blixard.v1` is a POST of one JSON object. This document describes the "
     "TLS\nlistener, which requires a token. A node's Unix sockets serve the same paths without a "
-    "token to\nany user who can open them.\n"
+    "token to\nany user who can open them. A token that is sent there applies.\n"
 )
 _REQUEST_ID: Json = {
     "name": "Blixard-Request-Id",

@@ -80,7 +80,7 @@ def test_each_field_of_the_state_declares_its_fates() -> None:
     assert set(LISTS) == declared(AtRemoval.PLANNED)
 
 
-@pytest.mark.virtual_time  # A real Unix socket ignores the option --token.
+@pytest.mark.virtual_time
 async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> None:
     await add_team(cluster)
     assert declared(AtRemoval.PLANNED) <= await tables_naming(cluster, "crimson") <= set(FATES)
@@ -174,7 +174,7 @@ async def test_a_plan_runs_to_its_end_while_a_node_is_down(cluster: OperatedClus
     assert "STAYS: backups far" in plan and "unreachable" not in plan
 
 
-@pytest.mark.virtual_time  # A real Unix socket ignores the option --token.
+@pytest.mark.virtual_time
 async def test_data_lost_is_advised_only_where_it_works(cluster: OperatedCluster) -> None:
     await cluster.add_vm("shop")
     await cluster.run("vm backup create shop")

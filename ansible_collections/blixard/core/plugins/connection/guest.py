@@ -61,7 +61,7 @@ options:
     vars:
       - name: ansible_blixard_endpoint
   token:
-    description: API token for V(https://) endpoints.
+    description: API token. V(https://) endpoints require it, and it applies on every endpoint.
     type: str
     env:
       - name: BLIXARD_TOKEN

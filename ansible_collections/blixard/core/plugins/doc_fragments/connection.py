@@ -30,8 +30,8 @@ options:
       - unix:///run/blixard/api.sock
   token:
     description:
-      - API token for V(https://) endpoints. Access to a Unix socket is controlled by its file
-        permissions.
+      - API token, which V(https://) endpoints require. On a Unix socket and over SSH, a task has
+        the token's rights if there is a token, and otherwise those of an admin.
       - If not set, the environment variable E(BLIXARD_TOKEN) is used.
     type: str
   ca_file:

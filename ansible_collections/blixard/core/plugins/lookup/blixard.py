@@ -46,7 +46,7 @@ options:
     env:
       - name: BLIXARD_ENDPOINT
   token:
-    description: API token for V(https://) endpoints.
+    description: API token. V(https://) endpoints require it, and it applies on every endpoint.
     type: str
     env:
       - name: BLIXARD_TOKEN

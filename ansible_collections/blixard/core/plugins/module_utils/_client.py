@@ -58,7 +58,7 @@ class Client:
     retried safely at any endpoint.
 
     :param endpoints: addresses (see _address), in order of preference.
-    :param token: API token, sent only to HTTPS endpoints.
+    :param token: API token, which applies on every endpoint.
     :param caller: the caller's self-declared name for the audit log.
     :param timeout: seconds for one call, including all attempts.
     :param retries: additional rounds over the endpoints after the first.
@@ -79,6 +79,7 @@ class Client:
         self._connections = {}
         self._responsive = set()
         self._reached = set()
+        self._token_applies = set()
 
     def call(self, method, request, timeout=None):
         """Call a unary method and return the reply. `method` is ``Service/Method``; `timeout` is in seconds."""
@@ -188,12 +189,15 @@ class Client:
             connection = self._connect(endpoint, min(left, CONNECT_SECONDS))
         set_timeout(connection, left)
         try:
+            self._check_token_applies(connection, endpoint, left)
             result = attempt(connection, self._headers(endpoint, request_id, left), endpoint.text)
         except ApiError as error:
             if not error.endpoint:  # a local error, so the connection's state is unknown
                 self._drop(endpoint)
             elif error.code == "unauthenticated" and not self._token:
                 error.message += "; set token or BLIXARD_TOKEN"
+            elif error.code == "unauthenticated" and endpoint.scheme != "https":
+                error.message += "; this endpoint needs no token: omit token, and unset BLIXARD_TOKEN"
             raise
         except socket.timeout as error:
             self._drop(endpoint)
@@ -210,6 +214,26 @@ class Client:
         self._responsive.add(endpoint.text)
         self._reached.add(endpoint.text)
         return result
+
+    def _check_token_applies(self, connection, endpoint, left):
+        """Refuse a daemon up to 0.19.0, which serves every call on its Unix socket as admin, whatever the token."""
+        if not self._token or endpoint.scheme == "https" or endpoint.text in self._token_applies:
+            return
+        response = _post(connection, "TokenService/WhoAmI", self._headers(endpoint, new_request_id(), left), b"{}")
+        try:
+            identity = _read_reply(response, endpoint.text)
+        except ApiError as error:
+            # A daemon denies nothing to the socket's own identity, so it has used the token.
+            if error.code != "permission_denied":
+                raise
+        else:
+            if identity["kind"] == "unix":
+                message = (
+                    "blixardd {0} at {1} would ignore the token, and run the call as admin: upgrade that node, "
+                    "use its https endpoint, or give no token"
+                ).format(identity["version"], endpoint.text)
+                raise ApiError("failed_precondition", message, endpoint=endpoint.text)
+        self._token_applies.add(endpoint.text)
 
     def _connect(self, endpoint, seconds):
         connection = open_connection(endpoint, self._ca_file, seconds)
@@ -238,7 +262,7 @@ class Client:
             "Blixard-Request-Id": request_id,
             "Blixard-Timeout": "{0:.3f}".format(left),
         }
-        if self._token and endpoint.scheme == "https":
+        if self._token:
             headers["Authorization"] = "Bearer " + self._token
         if self._caller:
             headers["Blixard-Caller"] = self._caller

@@ -41,7 +41,7 @@ options:
     type: list
     elements: str
   token:
-    description: API token for V(https://) endpoints. By default E(BLIXARD_TOKEN).
+    description: API token. V(https://) endpoints require it, and it applies on every endpoint. By default E(BLIXARD_TOKEN).
     type: str
   ca_file:
     description: PEM file with the cluster's CA certificate. The default is E(BLIXARD_CA_FILE).

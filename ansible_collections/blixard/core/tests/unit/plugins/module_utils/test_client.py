@@ -30,6 +30,7 @@ from ansible_collections.blixard.core.tests.unit.api_server import (
 )
 
 LIST, APPLY = "VmService/ListVms", "VmService/ApplyVm"
+WHO_AM_I = "TokenService/WhoAmI"
 SHARE, UPLOAD = "VmImageService/ShareVmImage", "VmImageService/UploadVmImage"
 
 
@@ -253,6 +254,25 @@ def test_an_unreadable_ca_file_is_named(tls_api, short_dir):
     with pytest.raises(ApiError, match="none.pem cannot be used") as caught:
         Client([server.endpoint], ca_file=path).call(LIST, {})
     assert caught.value.field == "ca_file"
+
+
+@pytest.mark.parametrize("identity", [reply({"kind": "token"}), error("permission_denied", "forbidden", status=403)])
+def test_a_socket_gets_the_token_after_one_check(api, identity):
+    api.script(WHO_AM_I, identity)
+    api.script(LIST, reply({"vms": []}))
+    client = Client([api.endpoint], token="blx_secret")
+    assert [client.call(LIST, {}) for _attempt in range(2)] == [{"vms": []}] * 2
+    client.close()
+    assert [request.headers["Authorization"] for request in api.requests] == ["Bearer blx_secret"] * 3
+
+
+def test_a_daemon_that_ignores_the_token_gets_no_call(api):
+    api.script(WHO_AM_I, reply({"kind": "unix", "version": "0.19.0"}))
+    client = Client([api.endpoint], token="blx_secret")
+    with pytest.raises(ApiError, match="blixardd 0.19.0 at .* would ignore the token"):
+        client.call(APPLY, {})
+    client.close()
+    assert api.of(APPLY) == []
 
 
 def test_a_missing_token_is_hinted_at(tls_api):
