@@ -44,7 +44,7 @@ def test_due_work_waits_until_the_cluster_is_resumed(site: Site, tmp_path: Path)
     run_cli(node, "cluster retention --keep 1s")
     run_cli(node, "vm delete deleted --force --yes")
     run_cli(node, "vm backup schedule set often --all --every 1h --keep-last 1")
-    run_cli(node, "vm backup offsite set far")
+    run_cli(node, "vm backup offsite set far --allow-unencrypted")
     assert "recovery resume" in run_cli(node, "vm backup offsite run far", fails=True)
     with Client(node.endpoint) as client:
 

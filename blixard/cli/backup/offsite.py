@@ -75,6 +75,13 @@ async def set_(
             help="Also back up the cluster state in each run. Needs an encrypted store.",
         ),
     ] = None,
+    allow_unencrypted: Annotated[
+        bool,
+        typer.Option(
+            "--allow-unencrypted",
+            help="Accept a new copy of an unencrypted store. The bucket's provider can read it.",
+        ),
+    ] = False,
     paused: Annotated[
         bool | None, typer.Option("--pause/--resume", help="Pause or resume the copy.")
     ] = None,
@@ -110,6 +117,7 @@ async def set_(
         # An empty mask would reset all settings. An empty `store` changes nothing.
         update_mask=[*given, *(f"keep.{rule}" for rule in keep)] or ["store"],
         dry_run=dry_run,
+        allow_unencrypted=allow_unencrypted,
     )
     done = ("would be set" if dry_run else "is set") if reply.changed else "is unchanged"
     details = "" if reply.copy is None else _details(reply.copy)

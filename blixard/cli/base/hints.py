@@ -59,6 +59,8 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         )
     if error.field == "ceph_key":
         return "--ceph-key-file reads the key from a file"
+    if error.field == "allow_unencrypted":
+        return "--allow-unencrypted copies the backups without encryption"
     if error.field == "without_nics":
         return "--without-nics omits the network interfaces"
     if error.reason == Reason.BEST_RECOVERY_POINT:

@@ -23,18 +23,21 @@ class OffsiteCalls(Calls):
         update_mask: Sequence[str] = (),
         dry_run: bool = False,
         expect_revision: int = 0,
+        allow_unencrypted: bool = False,
     ) -> r.OffsiteCopyReply:
         """Create an off-site copy, or update the copy of that name.
 
         An update changes the fields in `update_mask`, or all fields if it is empty.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param allow_unencrypted: accept a new copy of a store that is not encrypted.
         """
         request = r.SetOffsiteCopyRequest(
             spec=spec,
             update_mask=tuple(update_mask),
             dry_run=dry_run,
             expect_revision=expect_revision,
+            allow_unencrypted=allow_unencrypted,
         )
         return await self._unary(request, r.OffsiteCopyReply)
 

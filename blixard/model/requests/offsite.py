@@ -13,6 +13,7 @@ class SetOffsiteCopyRequest(Value, frozen=True):
     update_mask: tuple[str, ...] = ()
     dry_run: bool = False
     expect_revision: int = 0
+    allow_unencrypted: bool = False
 
 
 class StartOffsiteCopyRequest(Value, frozen=True):

@@ -47,6 +47,8 @@ async def set_offsite_copy(
         old, spec = merged(state)
         if stores:
             spec = _check_against_nodes(state, spec, stores)
+            if not request.allow_unencrypted and (old is None or old.spec.store != spec.store):
+                _check_encrypted(spec, stores)
         elif _needs_check(old, spec):
             raise BlixardError(Code.CONFLICT, "the off-site copy was changed concurrently")
         if old is not None and old.spec == spec:
@@ -135,7 +137,11 @@ async def _query_stores(node_ctx: NodeContext) -> StoresByNode:
     """
     local = node_ctx.backups
     names = (*local.paths, *local.buckets)
-    found = {node_ctx.node: [VmBackupStore(name=n, is_bucket=n in local.buckets) for n in names]}
+    configured = [
+        VmBackupStore(name=name, is_bucket=name in local.buckets, encrypted=name in local.keys)
+        for name in names
+    ]
+    found = {node_ctx.node: configured}
 
     async def query(node: str) -> None:
         with suppress(BlixardError, TimeoutError):
@@ -184,6 +190,19 @@ def _check_against_nodes(
         if store.id and bucket.id and (problem := key_problem(spec, store.key_id, bucket.key_id)):
             raise BlixardError(Code.FAILED_PRECONDITION, problem, field="spec.name")
     return spec
+
+
+def _check_encrypted(spec: o.OffsiteCopySpec, stores: StoresByNode) -> None:
+    for node, pair in _stores_and_buckets(spec, stores).items():
+        names = [store.name for store in pair if not store.encrypted]
+        if names and spec.node in {"", node}:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"node {node} has no key for {' and '.join(names)} in the setting backup.keys, so "
+                "the bucket's provider could read the backups: copy an encrypted store, or allow "
+                "an unencrypted copy",
+                field="allow_unencrypted",
+            )
 
 
 def _resolve_name(requested: str, candidates: list[VmBackupStore], field: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.requests.offsite import SetOffsiteCopyRequest
 from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.sparse_json import given_fields
 from blixard.schema.methods import Method
@@ -19,7 +20,9 @@ from blixard.state.feature_levels import is_too_old_to_serve, nodes_to_upgrade, 
 
 NEW_METHODS: frozenset[str] = frozenset()
 """The keys of the methods that the last release lacks. Emptied after each release."""
-NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {}
+NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
+}
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 
 SERVED_DURING_JOINT_UPGRADE = frozenset(

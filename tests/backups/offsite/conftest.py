@@ -45,7 +45,7 @@ class Site:
     def __init__(self, daemon: DaemonProcess, client: Client, store: Path) -> None:
         self.daemon, self.client, self.store = daemon, client, store
 
-    def set_up(self, **spec: Any) -> None:
+    def set_up(self, *, allow_unencrypted: bool = False, **spec: Any) -> None:
         """Create the VM web1 and a paused copy, which runs only when a test asks for a run."""
         image = self.store.with_name("image")
         image.write_bytes(seeded_bytes("image", 2 * BLOCK))
@@ -60,7 +60,10 @@ class Site:
         self.client.create_vm(vm, power=Power.STOPPED)
         self.client.init_vm_backup_store()
         self.client.init_vm_backup_store("offsite")
-        self.client.set_offsite_copy(OffsiteCopySpec(name="offsite", paused=True, **spec))
+        self.client.set_offsite_copy(
+            OffsiteCopySpec(name="offsite", paused=True, **spec),
+            allow_unencrypted=allow_unencrypted,
+        )
 
     def change(self, **spec: Any) -> None:
         self.client.set_offsite_copy(OffsiteCopySpec("offsite", **spec), update_mask=list(spec))

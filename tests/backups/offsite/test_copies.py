@@ -164,7 +164,7 @@ def test_nothing_leaves_an_encrypted_store_or_the_cluster_state_unencrypted(
     with pytest.raises(BlixardError, match="but bucket offsite has key none"):
         site.set_up()
     plain = sites(Bucket(endpoint), name="plain", **{"backup.keys": ""})
-    plain.set_up()
+    plain.set_up(allow_unencrypted=True)
     backup = plain.back_up(1)
     plain.copy()
     assert plain.verify() == {backup.id: ""}

@@ -166,7 +166,9 @@ def test_another_node_takes_over_from_a_frozen_node(endpoint: str, tmp_path: Pat
             for store in ("nas", "offsite"):
                 await client.init_vm_backup_store(store)
             backup = await client.backup_vm("web1")
-            await client.set_offsite_copy(OffsiteCopySpec("offsite", rate_mib=1))
+            await client.set_offsite_copy(
+                OffsiteCopySpec("offsite", rate_mib=1), allow_unencrypted=True
+            )
             (copy,) = await until(client.offsite_copies, holds=lambda c: c[0].run.is_running)
             frozen = copy.run.node
             cluster.freeze(frozen)

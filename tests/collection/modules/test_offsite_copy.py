@@ -35,6 +35,8 @@ def test_a_copy_is_set_run_exported_and_deleted_idempotently(
         task("backup", name="web1")
 
         wanted = {"every": "6h", "keep": {"daily": 7}, "lock_days": 2, "paused": True}
+        assert copy(fails=True, **wanted)["msg"].startswith("allow_unencrypted: ")
+        wanted["allow_unencrypted"] = True
         planned = copy(check=True, **wanted)
         assert copy(**wanted)["diff"] == planned["diff"]
         assert (planned["changed"], copy(**wanted)["changed"], copy()["changed"]) == (1, 0, 0)

@@ -23,7 +23,7 @@ def test_retention_rules_change_singly_and_an_empty_node_selects_any_node(
     daemon.start()
     run = partial(run_task, name="far", paused=True, endpoint=daemon.endpoint)
     for module, key, options in (
-        ("offsite_copy", "offsite_copy", {"node": "n1"}),
+        ("offsite_copy", "offsite_copy", {"node": "n1", "allow_unencrypted": True}),
         ("backup_schedule", "schedule", {"all": True, "every": "1d"}),
     ):
         run(module, keep={"daily": 30, "monthly": 12}, **options)

@@ -145,7 +145,7 @@ def _services(port: int) -> list[Resource]:
         Resource(
             "offsite_copy",
             {"name": "offsite"},
-            {"node": "node2", "paused": True, **_KEEP},
+            {"node": "node2", "paused": True, "allow_unencrypted": True, **_KEEP},
             _verbs("vm backup offsite", "set", "set"),
         ),
         Resource(

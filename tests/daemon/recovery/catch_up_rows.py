@@ -215,7 +215,7 @@ SERVERS = Table(
             "vm backup restore-file @ /etc/hosts --disk @-data --to ~/hosts;"
             "vm backup offsite run far; vm backup offsite set far --pause;"
             "vm backup offsite delete far",
-            "!add_bucket far; vm backup init far; vm backup offsite set far",
+            "!add_bucket far; vm backup init far; vm backup offsite set far --allow-unencrypted",
         ),
         "monitoring": Row(
             "!set_bmc node2; node bmc check node2; node bmc delete node1; !add_webhook new;"

@@ -69,7 +69,8 @@ async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: M
     if kind == "vm":
         await node.apply("a", image="tiny:1")
         await node.wait("a", WaitCondition.STOPPED)
-    revision = getattr(await node.call(method.key, build(spec=spec)), kind).revision
+    options = {"allow_unencrypted": True} if kind == "copy" else {}
+    revision = getattr(await node.call(method.key, build(spec=spec, **options)), kind).revision
     first, second = (
         build(spec=replace(spec, **{field: value}), update_mask=(field,), expect_revision=revision)
         for value in values

@@ -20,7 +20,12 @@ def offsite_copies(cluster: WebCluster, directory: Path) -> Rounds:
         Bucket(endpoint).write_file(directory / "offsite.toml")
         for store in ("nas", "offsite"):
             cluster.client.init_vm_backup_store(store)
-        new = {"spec.name": "offsite", "spec.store": "nas", "spec.rate_mib": "5"}
+        new = {
+            "spec.name": "offsite",
+            "spec.store": "nas",
+            "spec.rate_mib": "5",
+            "allow_unencrypted": True,
+        }
         created = {"offsite": {"rate_mib": 5, "keep": {"daily": 30}}}
         yield [Case("offsite.create", "/backups/offsite", ["Create off-site copy"], new, created)]
         edit = {"spec.rate_mib": "0", "spec.node": "n2", "spec.keep.daily": "0"}

@@ -54,6 +54,7 @@ function formOf(spec) {
 /** @param {{copy?: Schema<"OffsiteCopy">, onClose: () => void}} props Without `copy`, creates an off-site copy. */
 export function CopyDialog({ copy, onClose }) {
   const [form, setForm] = useState(() => formOf(copy?.spec));
+  const [allowUnencrypted, setAllowUnencrypted] = useState(false);
   const known = useStoresAndBuckets().data?.stores ?? [];
   /** @param {boolean} isBucket */
   const names = (isBucket) => known.filter((store) => store.is_bucket === isBucket).map((store) => store.name);
@@ -76,7 +77,12 @@ export function CopyDialog({ copy, onClose }) {
     cluster_state: form.cluster_state,
   };
   // The mask leaves out `paused`, so that an edit does not resume a paused copy.
-  const request = { spec: { name: form.name, ...fields }, update_mask: Object.keys(fields) };
+  const request = {
+    spec: { name: form.name, ...fields },
+    update_mask: Object.keys(fields),
+    ...(allowUnencrypted && { allow_unencrypted: true }),
+  };
+  const mayBeUnencrypted = copy?.spec.store !== form.store && known.some((store) => !store.encrypted);
   const naming = copy
     ? { kind: "offsite.edit", title: `Edit the off-site copy ${form.name}`, confirm: "Save" }
     : { kind: "offsite.create", title: "Create an off-site copy", confirm: "Create" };
@@ -94,6 +100,7 @@ export function CopyDialog({ copy, onClose }) {
     <${NumberField} label="Object lock" unit="days" min=${0} ...${bind("lock_days")}
       hint="Each run locks the kept backups for this many further days. Nobody can shorten or remove a lock." />
     <${Checkbox} label="Also back up the cluster state" hint="Needs an encrypted store." ...${bind("cluster_state")} />
+    ${mayBeUnencrypted && html`<${Checkbox} label="Allow an unencrypted copy" hint="The bucket's provider can read the backups of an unencrypted store." name="allow_unencrypted" value=${allowUnencrypted} onChange=${setAllowUnencrypted} />`}
   <//>`;
 }
 

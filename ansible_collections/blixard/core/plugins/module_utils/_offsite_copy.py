@@ -38,6 +38,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     }
     # An empty mask would reset all settings. An empty `store` changes nothing.
     request = dict(masked_request(name, given or {"store": ""}), dry_run=check_mode)
+    if params["allow_unencrypted"]:
+        request["allow_unencrypted"] = True
     with map_error_fields({f"spec.{field}": option for option, field in dict(FIELDS, name="name").items()}):
         reply = client.call("OffsiteCopyService/SetOffsiteCopy", request)
     result = change_result(subject, _diff_fields(old), _diff_fields(reply["copy"]), check_mode)

@@ -71,6 +71,12 @@ options:
   cluster_state:
     description: Also store a backup of the cluster state in each run. The store must be encrypted.
     type: bool
+  allow_unencrypted:
+    description:
+      - Accept that the bucket gets unencrypted backups, which its provider can read.
+      - Without this option, a new copy, and a change of O(store), need an encrypted store.
+    type: bool
+    default: false
   paused:
     description: Pause the copy, so that it runs only on request.
     type: bool
