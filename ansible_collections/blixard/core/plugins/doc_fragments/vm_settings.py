@@ -32,8 +32,8 @@ options:
       - cores
   memory:
     description:
-      - Memory of the guest. A change up to O(max_memory) applies to a running guest immediately. Other
-        changes take effect at the next start.
+      - Memory of the guest. The default rises to the minimum that the image asks for. A change up to
+        O(max_memory) applies to a running guest immediately. Other changes take effect at the next start.
       - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
       - A live change uses the guest's balloon driver, which Linux includes.
     type: str
@@ -65,8 +65,9 @@ options:
     description:
       - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects the
         newest version that belongs to the VM''s tenant or is shared, at the time the VM is created. A
-        missing NAME:VERSION is pulled from the image catalogue. A new VM without an image gets an empty
-        root disk, and needs a disk size and either a CD-ROM or network boot.'
+        missing NAME:VERSION is pulled from the image catalogue. For another tenant''s image, write TENANT/NAME:VERSION.
+        A new VM without an image gets an empty root disk, and needs a disk size and either a CD-ROM or
+        network boot.'
       - The default for a new VM is no image.
       - For another image, the VM needs a rebuild. See O(on_image_change).
     type: str

@@ -367,6 +367,7 @@ MODULES = {
         'lock_days': {'type': 'int'},
         'rate_mib': {'type': 'int'},
         'cluster_state': {'type': 'bool'},
+        'allow_unencrypted': {'type': 'bool', 'default': False},
         'paused': {'type': 'bool'},
     },
     'blixard_old_disk': {
