@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 
-from blixard.aiokit.filewatch import FileWatch
+from blixard.aiokit.filewatch import FileWatch, watch_files
 from blixard.aiokit.tasks import cancel_all
 from blixard.hypervisor.host.console_log import CHUNK_BYTES, LogReader, newest_start, tail_start
 from blixard.model import requests as r
@@ -121,7 +121,7 @@ async def watch_directory(stack: AsyncExitStack, directory: Path) -> FileWatch |
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
     """
     try:
-        return await stack.enter_async_context(FileWatch(directory))
+        return await stack.enter_async_context(watch_files(directory))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import structlog
 
-from blixard.aiokit.filewatch import FileWatch
+from blixard.aiokit.filewatch import watch_files
 from blixard.aiokit.tasks import cancel_and_raise
 from blixard.hypervisor.networks.neighbours import NeighbourWatch
 from blixard.model.errors import BlixardError, Code
@@ -96,7 +96,7 @@ class AddressWatch:
     async def _watch_leases(self) -> None:
         previous: Leases = {}
         try:
-            async with FileWatch(self._directory) as watch:
+            async with watch_files(self._directory) as watch:
                 while True:
                     current = await self._read_with_retries()
                     for mac in sorted(current.keys() | previous.keys()):
