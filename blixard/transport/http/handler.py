@@ -32,7 +32,7 @@ from blixard.transport.calls import (
     run_stream,
     run_unary,
 )
-from blixard.transport.http import duplicate_keys, openapi, sign_in, tickets, web_files
+from blixard.transport.http import openapi, sign_in, tickets, web_files
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
 from blixard.transport.http.replies import (
@@ -115,19 +115,16 @@ class Handler:
             body = read_upload(request, self._limits, binary=_is_unverified_upload(method, message))
             async with aclosing(body):
                 call = self._build_call(request, method, principal, message, body)
-                return await self._serve_unary(
-                    request, call, duplicate_keys.warning(_query_json(request))
-                )
+                return await self._serve_unary(request, call)
         data = await read_request(request, self._limits)
-        is_small = len(data) < _LARGE_JSON_BYTES
-        message, warning = (
-            _decode(method, data) if is_small else await compute(_decode, method, data)
-        )
+        if len(data) < _LARGE_JSON_BYTES:
+            message = decode_request(method.request, data)
+        else:
+            message = await compute(decode_request, method.request, data)
         if method.kind is Kind.SERVER_STREAM:
-            lines = LineStream(request, self._limits, _warning_headers(warning))
-            return await self._serve_stream(request, method, principal, message, outcome, lines)
+            return await self._serve_stream(request, method, principal, message, outcome)
         return await self._serve_unary(
-            request, self._build_call(request, method, principal, message), warning
+            request, self._build_call(request, method, principal, message)
         )
 
     async def _serve_page(self, request: web.BaseRequest) -> web.Response:
@@ -218,16 +215,9 @@ class Handler:
             on_accepted=on_accepted,
         )
 
-    async def _serve_unary(
-        self, request: web.BaseRequest, call: Call, warning: str
-    ) -> web.StreamResponse:
+    async def _serve_unary(self, request: web.BaseRequest, call: Call) -> web.StreamResponse:
         reply = await run_unary(self._dispatcher, call)
-        if warning and (others := getattr(reply, "warnings", None)) is not None:
-            reply = msgspec.structs.replace(reply, warnings=(*others, warning))
-        response = plain_response(msgspec.json.encode(reply))
-        if warning:
-            response.headers.update(_warning_headers(warning))
-        return await send(request, response, self._limits)
+        return await send(request, plain_response(msgspec.json.encode(reply)), self._limits)
 
     async def _serve_stream(
         self,
@@ -236,8 +226,8 @@ class Handler:
         principal: Principal,
         message: Value,
         outcome: Outcome,
-        lines: LineStream,
     ) -> web.StreamResponse:
+        lines = LineStream(request, self._limits)
         keepalive = StreamKeepalive(
             method, self._limits, lines.begin, lambda item: lines.write(msgspec.json.encode(item))
         )
@@ -319,22 +309,9 @@ class Handler:
         return plain_response(await asyncio.to_thread(openapi.encoded_document))
 
 
-def _decode(method: Method, data: bytes) -> tuple[Value, str]:
-    """Return the request and the warning about its duplicate keys."""
-    return decode_request(method.request, data), duplicate_keys.warning(data)
-
-
 def _request_from_query(request: web.BaseRequest, method: Method) -> Value:
     """Decode the request from the query string, for a call whose body carries other data."""
-    return decode_request(method.request, _query_json(request))
-
-
-def _query_json(request: web.BaseRequest) -> bytes:
-    return request.query.get("request", "").encode()
-
-
-def _warning_headers(warning: str) -> dict[str, str]:
-    return {duplicate_keys.HEADER: warning} if warning else {}
+    return decode_request(method.request, request.query.get("request", "").encode())
 
 
 def _is_unverified_upload(method: Method, message: Value) -> bool:

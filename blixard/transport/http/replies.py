@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 
 from aiohttp import web
@@ -85,11 +85,8 @@ def _can_send_immediately(request: web.BaseRequest, body: object) -> bool:
 class LineStream:
     """A streaming response to one client. Each line is sent as soon as it is written."""
 
-    def __init__(
-        self, request: web.BaseRequest, limits: Limits, headers: Mapping[str, str]
-    ) -> None:
+    def __init__(self, request: web.BaseRequest, limits: Limits) -> None:
         self._request = request
-        self._headers = headers
         self._limits = limits
         self._reply: web.StreamResponse | None = None
 
@@ -123,7 +120,6 @@ class LineStream:
         if self._reply is None:
             headers = {
                 **SERVER_HEADER,
-                **self._headers,
                 # Clients that are generated from the OpenAPI document cannot parse NDJSON, so they
                 # may request the same lines as raw bytes.
                 "Content-Type": BYTES if self._request.headers.get("Accept") == BYTES else NDJSON,

@@ -49,39 +49,14 @@ async def test_reply_carries_every_field_and_enums_are_strings(
     assert (call.request.spec.vcpus, call.request.power) == (2, r.Power.RUNNING)
 
 
-@pytest.mark.parametrize(
-    ("body", "key"),
-    [
-        (b'{"spec": {"vcpus": 1, "vcpus": 2}}', "spec.vcpus"),
-        (b'{"spec": {"name": "a"}, "spec": {"vcpus": 2}}', "spec"),
-        (b'{"spec": {"vcpus": 1, "description": "\\u003a", "vcpus": 2}}', "spec.vcpus"),
-        (b'{"spec": {"vcpus": 2, "nics": [{"mac": "a", "m\\u0061c": "b"}]}}', "spec.nics[0].mac"),
-        (b'{"spec": {"vcpus": 2, "labels": {"\\r\\n": "a", "\\r\\n": "b"}}}', r"spec.labels.\r\n"),
-        ('{"spec": {"vcpus": 1, "vcpus": 2}}'.encode("utf-16"), "spec.vcpus"),
-        (b'{"spec": {"vcpus": 2, "vcpus": 2}}', ""),
-        (b'{"spec": {"vcpus": 2, "labels": {"vcpus": "a:b", "c": "\\u003A"}}}', ""),
-    ],
-)
-async def test_duplicate_key_causes_a_warning_and_the_last_value_is_used(
-    body: bytes, key: str, raw: RawConnection, dispatcher: ScriptedDispatcher
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+async def test_last_value_of_a_duplicate_key_is_used(
+    encoding: str, raw: RawConnection, dispatcher: ScriptedDispatcher
 ) -> None:
-    got = await raw.exchange("POST", CREATE, body)
-    expected = [f'the body contains the key "{key}" twice: the last value is used'] if key else []
-    assert (
-        got.status == 200
-        and [warning for warning in got.json["warnings"] if "twice" in warning] == expected
-    )
-    assert got.headers.get("blixard-warning", "") == "".join(expected)
+    body = '{"spec": {"vcpus": 1, "vcpus": 2}}'.encode(encoding)
+    assert (await raw.exchange("POST", CREATE, body)).status == 200
     (call,) = dispatcher.calls
     assert isinstance(call.request, r.CreateVmRequest) and call.request.spec.vcpus == 2
-
-
-@pytest.mark.parametrize("path", ["/v1/VmService/GetVmStatus", f"/v1/{CONSOLE.key}"])
-async def test_duplicate_key_warning_is_in_a_header_for_streams_too(
-    path: str, raw: RawConnection
-) -> None:
-    got = await raw.exchange("POST", path, b'{"name": "a", "name": "b"}')
-    assert got.status == 200 and '"name" twice' in got.headers["blixard-warning"]
 
 
 @pytest.mark.parametrize("body", [None, b"", b"  \n", b"{}"])
