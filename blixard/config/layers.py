@@ -20,7 +20,6 @@ from blixard.config.keys import (
 )
 from blixard.config.normalize import normalize_value
 from blixard.config.text_files import TooLarge, read_text
-from blixard.config.toml_lines import key_lines
 from blixard.model.syntax.parse import SpellingError
 from blixard.model.syntax.text_files import NotText, lookalike, with_line_feeds
 
@@ -48,7 +47,7 @@ _UNQUOTED_VALUE = re.compile(r"""[^=#"']+=\s*[\w/.][^"'#]*(#.*)?""")
 
 @dataclass(frozen=True)
 class Setting:
-    """An explicitly set value and its source: ``FILE:LINE``, a variable or the command line."""
+    """An explicitly set value and its source: a file, a variable or the command line."""
 
     value: object
     source: str
@@ -94,7 +93,6 @@ def from_file(path: Path) -> Layer:
         return layer
     try:
         document = tomllib.loads(text)
-        lines = key_lines(text)
     except ValueError as error:  # TOMLDecodeError, and integers too long for int()
         layer.problems.append(_syntax_error_message(path, text, str(error)))
         return layer
@@ -102,8 +100,7 @@ def from_file(path: Path) -> Layer:
         layer.problems.append(f"{path}: nested too deeply")
         return layer
     for key, value in _flatten(document, ()):
-        line = next(lines[key[:end]] for end in range(len(key), 0, -1) if key[:end] in lines)
-        source, name = f"{path}:{line}", ".".join(key)
+        source, name = str(path), ".".join(key)
         # Compare the path as well as the name. The quoted TOML key "node.name" is a single key that
         # contains a dot, and must not be mistaken for the key `name` in the table [node].
         if name in KEYS and KEYS[name].path == key:

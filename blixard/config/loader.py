@@ -23,7 +23,7 @@ DEFAULT_PATH = Path("/etc/blixard/blixard.toml")
 class ConfigError(BlixardError):
     """All problems found in the configuration, one per line.
 
-    :param problems: each has the form ``SOURCE: KEY: TEXT``, where SOURCE is ``FILE:LINE``,
+    :param problems: each has the form ``SOURCE: KEY: TEXT``, where SOURCE is ``FILE``,
         ``environment VARIABLE`` or ``command line``.
     """
 

@@ -27,7 +27,7 @@ _INTRODUCTION = (
     "lower precedence.\n\nA size or a duration is either a number in the key's unit or a string "
     'with its own unit:\n`max_body_size = "8MiB"`, `stop_timeout_seconds = "1m 30s"` ([all '
     "forms](values.md)).\n\nThe daemon does not start if a key is unknown or a value is out of "
-    "range. It reports all problems\nat once, with line numbers. A setting marked *Not yet* is "
+    "range. It reports all problems\nat once, each with its key. A setting marked *Not yet* is "
     "accepted, but causes a warning if its\nvalue requests the unimplemented feature.\n"
 )
 

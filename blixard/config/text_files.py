@@ -10,7 +10,7 @@ from blixard.model.syntax.sizes import format_bytes
 from blixard.model.syntax.text_files import decode
 
 BYTES_MAX = 4 << 20
-"""The file size limit. Even the largest valid cloud-init user-data fits, encoded as UTF-32."""
+"""The file size limit. Even the largest valid cloud-init user-data fits, encoded as UTF-16."""
 
 
 class TooLarge(ValueError):

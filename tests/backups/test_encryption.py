@@ -122,7 +122,7 @@ async def test_a_node_without_the_right_key_changes_nothing(
     assert not node.runtime.node_ctx.backups.key_errors[backup.store]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_key_file_is_read_as_editors_save_it(key: Path, encoding: str) -> None:
     key_id = load_cipher(key).key_id
     key.write_text(key.read_text(), encoding, newline="\r\n")

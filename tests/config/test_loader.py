@@ -132,7 +132,7 @@ def test_flags_win_over_environment_over_file_over_default(file: Path) -> None:
     assert result.settings.log.level == "info"
     assert result.sources == {
         "consensus.snapshot_every_entries": "command line",
-        "consensus.result_window_seconds": f"{file}:3",
+        "consensus.result_window_seconds": f"{file}",
         "vm.stop_timeout_seconds": "environment BLIXARD_VM_STOP_TIMEOUT_SECONDS",
     }
     assert load_settings(file, env).settings.consensus.snapshot_every_entries == 2
@@ -161,16 +161,16 @@ bind_address = "x:1"
         file, {"BLIXARD_LOG_LEVEL": "loud"}, {"log.fromat": "json", "node.labels.a": "b"}
     )
     assert found == (
-        f"{file}:2: transport.grpc.bind_adress: unknown key; did you mean bind_address?",
-        f"{file}:3: transport.grpc.max_message_size: expected an integer from 4096 to 1073741824 "
+        f"{file}: transport.grpc.bind_adress: unknown key; did you mean bind_address?",
+        f"{file}: transport.grpc.max_message_size: expected an integer from 4096 to 1073741824 "
         "(bytes): 'big' is not a size: write it like 512MiB or 2GiB",
-        f"{file}:5: transprot: unknown key; did you mean transport?",
-        f'{file}:9: vm.backend: expected one of "fake", "libvirt", got "libvrt"; '
+        f"{file}: transprot: unknown key; did you mean transport?",
+        f'{file}: vm.backend: expected one of "fake", "libvirt", got "libvrt"; '
         'did you mean "libvirt"?',
-        f"{file}:10: vm.stop_timeout_seconds: expected an integer from 1 to 86400 (seconds), got 0",
-        f"{file}:12: node.labels: expected a table of strings, each a printable string of at most "
+        f"{file}: vm.stop_timeout_seconds: expected an integer from 1 to 86400 (seconds), got 0",
+        f"{file}: node.labels: expected a table of strings, each a printable string of at most "
         "63 characters, got {rack = 1}",
-        f"{file}:13: node.bind_address: unknown key; known: data_dir, event_loop, group, "
+        f"{file}: node.bind_address: unknown key; known: data_dir, event_loop, group, "
         "hardware_id, ignored_checks, labels, name, run_dir, witness",
         "environment BLIXARD_LOG_LEVEL: log.level: expected one of "
         '"debug", "error", "info", "warning", got "loud"',
@@ -226,7 +226,7 @@ def test_unknown_table_error_lists_the_known_tables(file: Path) -> None:
 def test_a_value_of_another_type_or_form_is_refused(file: Path, key: str, value: str) -> None:
     file.write_text(f"\n{key} = {value}\n")
     (found,) = problems(file)
-    assert found.startswith(f"{file}:2: {key}: expected ")
+    assert found.startswith(f"{file}: {key}: expected ")
 
 
 @pytest.mark.parametrize(
@@ -362,7 +362,7 @@ def test_a_file_that_cannot_be_read_is_named(tmp_path: Path) -> None:
 def test_quoted_key_with_a_dot_is_not_treated_as_a_path(file: Path) -> None:
     file.write_text('"log.level" = "debug"\n')
     (found,) = problems(file)
-    assert found.startswith(f'{file}:1: "log.level": unknown key')
+    assert found.startswith(f'{file}: "log.level": unknown key')
 
 
 @pytest.mark.parametrize(
@@ -491,7 +491,7 @@ def test_each_network_has_its_own_table(file: Path) -> None:
 def test_a_bad_network_is_named(file: Path, text: str, message: str) -> None:
     file.write_text(text)
     (found,) = problems(file)
-    assert found.startswith(f"{file}:1: networks: {message}")
+    assert found.startswith(f"{file}: networks: {message}")
 
 
 @pytest.mark.parametrize(
@@ -507,7 +507,7 @@ def test_deprecated_value_is_accepted_with_a_warning(file: Path) -> None:
     result = load_settings(file)
     assert result.settings.consensus.engine == "single"
     (warning,) = result.warnings
-    assert warning.startswith(f'{file}:2: consensus.engine = "single" was renamed to "raft"')
+    assert warning.startswith(f'{file}: consensus.engine = "single" was renamed to "raft"')
 
 
 @pytest.mark.parametrize(

@@ -220,14 +220,13 @@ def get(daemon: DaemonProcess, path: str) -> tuple[int, str]:
     return int(status), body
 
 
-def test_bad_configuration_names_file_line_and_key(daemons: Daemons, tmp_path: Path) -> None:
+def test_bad_configuration_names_file_and_key(daemons: Daemons, tmp_path: Path) -> None:
     config = tmp_path / "bad.toml"
     config.write_text('[vm]\nbackend = "fake"\nstop_timeout_seconds = "soon"\n')
     daemon = daemons(config=config)
     daemon.launch()
     assert daemon.wait() == 78
-    assert f"{config}:3" in daemon.log
-    assert "vm.stop_timeout_seconds" in daemon.log
+    assert f"{config}: vm.stop_timeout_seconds" in daemon.log
     assert "Traceback" not in daemon.log
     assert not daemon.data_dir.exists()
 

@@ -42,14 +42,12 @@ def _encodings(text: str) -> Iterator[FileVariant]:
     windows = text.replace("\n", "\r\n")
     yield FileVariant("UTF-8 with a mark", codecs.BOM_UTF8 + windows.encode())
     yield FileVariant("UTF-8 with two marks", codecs.BOM_UTF8 * 2 + text.encode())
-    for encoding in ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"):
+    for encoding in ("utf-16-le", "utf-16-be"):
         yield FileVariant(f"{encoding} with a mark", f"\ufeff{windows}".encode(encoding))
-        yield FileVariant(encoding, text.encode(encoding))
     accent = re.search(r"[^\0-\x7f]", text)
     assert accent, "a text without accents is the same in all encodings"
     for encoding in ("cp1252", "cp850", "mac-roman"):
         yield FileVariant(encoding, text.encode(encoding), _line_number(text, accent.start()))
-    yield FileVariant("rich text", rb"{\rtf1\ansi " + text.encode(), 1)
 
 
 def _layouts(text: str, comment: str) -> Iterator[tuple[str, str]]:

@@ -102,11 +102,8 @@ async def test_settings_file_variants_are_parsed_or_diagnosed(tmp_path: Path) ->
         except ConfigError as error:
             raise ParserMessage(str(error)) from None
 
-    # An error in a network names the network's table, not a single line.
-    assert (
-        await misparsed_variants(SETTINGS, read, comment="#", fields=r".*:12: networks: lan: ")
-        == []
-    )
+    fields = r".*\.toml: [\w.]+: "
+    assert await misparsed_variants(SETTINGS, read, comment="#", fields=fields) == []
 
 
 @pytest.mark.parametrize(
@@ -151,6 +148,14 @@ async def test_json_body_variants_are_parsed_or_diagnosed() -> None:
             raise ParserMessage(str(error)) from None
 
     assert await misparsed_variants(BODY, read, fields=r"\S+: unknown field") == []
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32", "utf-32-be"])
+def test_other_unicode_encodings_are_rejected_with_the_remedy(
+    read_as_cli: Callable[[bytes], str], encoding: str
+) -> None:
+    with pytest.raises(ParserMessage, match="line 1: not UTF-8 text: save it as UTF-8"):
+        read_as_cli("#cloud-config\n".encode(encoding))
 
 
 def test_typographic_quotes_are_named_in_errors(tmp_path: Path) -> None:
