@@ -27,8 +27,7 @@ if _rich is None:
 Level = Literal["debug", "info", "warning", "error"]
 
 # These loggers write a line per request or frame. Except at debug level, they are therefore limited
-# to warnings and errors. The hpack logger is not listed, because it would log API tokens at debug
-# level. The HTTP/2 session code silences hpack at every level instead.
+# to warnings and errors.
 _NOISY_LOGGERS = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _RESERVED_KEYS = ("_record", "_from_structlog")

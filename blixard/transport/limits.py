@@ -18,10 +18,10 @@ class Limits:
     """Longest HTTP request line. An upload sends its JSON request in the query string."""
 
     max_caller_memory_bytes: int = 256 * MIB
-    """The most memory that the QUIC or gRPC calls of one caller can occupy on this node."""
+    """The most memory that one caller's QUIC calls, or its unsent gRPC replies, can occupy."""
 
     idle_seconds: float = 60.0
-    """How long an HTTP connection may stay idle or take to send a request's headers."""
+    """How long a connection may stay idle, or take to send the headers of an HTTP request."""
 
     handshake_seconds: float = 10.0
     """How long a TLS handshake may take."""

@@ -14,6 +14,7 @@ from contextlib import suppress
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.errors import BlixardError
 from blixard.schema.methods import Method
 from blixard.transport.limits import Limits
 
@@ -82,7 +83,8 @@ class StreamKeepalive:
     async def _run(self) -> None:
         interval = self._limits.stream_keepalive_seconds
         await asyncio.sleep(self._limits.header_delay_seconds)
-        with suppress(ConnectionError):  # a lost connection cancels the call anyway
+        # A lost connection cancels the call anyway, and the next item reports any other error.
+        with suppress(ConnectionError, BlixardError):
             async with self._write_lock:
                 await self._send_headers()
             while True:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import io
 import json
 import logging
@@ -126,14 +125,6 @@ def test_a_second_configuration_replaces_the_first(stream: io.StringIO) -> None:
     structlog.get_logger("blixard").info("once")
     assert stream.getvalue() == ""
     assert [event["event"] for event in lines(second)] == ["once"]
-
-
-def test_debug_level_does_not_enable_the_hpack_logger_that_prints_tokens(
-    stream: io.StringIO,
-) -> None:
-    importlib.import_module("blixard.transport.grpc.http2.session")
-    configure("debug", "json", stream=stream)
-    assert not logging.getLogger("hpack.hpack").isEnabledFor(logging.DEBUG)
 
 
 @pytest.mark.usefixtures("stream")

@@ -30,6 +30,8 @@ from blixard.transport.calls import (
     run_unary,
 )
 from blixard.transport.grpc.errors import status_of
+from blixard.transport.grpc.serving import send_headers
+from blixard.transport.grpc.unsent_replies import UnsentReplies
 from blixard.transport.limits import Limits
 from blixard.transport.stream_keepalive import StreamKeepalive
 
@@ -71,6 +73,7 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
         self._identify = identify
         self._observer = observer
         self._limits = limits
+        self._unsent_replies = UnsentReplies(limits.max_caller_memory_bytes)
         self._handlers = {
             f"/{PACKAGE}.{method.key}": self._handler(method) for method in BY_KEY.values()
         }
@@ -83,33 +86,35 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
         return grpc.stream_stream_rpc_method_handler(self._unknown_method_handler(path))
 
     def _handler(self, method: Method) -> Any:
+        # Every handler reads its own request. Otherwise grpc would buffer the request before the
+        # caller is authenticated, and would wait for it without a timeout.
         if method.kind is Kind.UPLOAD:
             return grpc.stream_unary_rpc_method_handler(self._upload_handler(method))
         if method.kind is Kind.BIDIRECTIONAL:
             return grpc.stream_stream_rpc_method_handler(self._bidirectional_handler(method))
         if method.kind is Kind.SERVER_STREAM:
-            return grpc.unary_stream_rpc_method_handler(self._stream_handler(method))
-        return grpc.unary_unary_rpc_method_handler(self._unary_handler(method))
+            return grpc.stream_stream_rpc_method_handler(self._stream_handler(method))
+        return grpc.stream_unary_rpc_method_handler(self._unary_handler(method))
 
-    def _unary_handler(self, method: Method) -> Callable[[bytes, Any], Any]:
-        async def unary(data: bytes, context: Any) -> bytes:
+    def _unary_handler(self, method: Method) -> Callable[[Any, Any], Any]:
+        async def unary(_: Any, context: Any) -> bytes:
             try:
                 with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = await large_messages.decode(method.request, data)
+                    request = await self._read_request(method, context)
                     call = self._build_call(method, origin, request, context)
-                    return await large_messages.encode(await run_unary(self._dispatcher, call))
+                    return await self._run_unary(call, context)
             except BlixardError as error:
                 return await abort(context, error)
 
         return unary
 
-    def _stream_handler(self, method: Method) -> Callable[[bytes, Any], Any]:
-        async def stream(data: bytes, context: Any) -> None:
+    def _stream_handler(self, method: Method) -> Callable[[Any, Any], Any]:
+        async def stream(_: Any, context: Any) -> None:
             try:
                 with observe_call(self._observer, self._transport, method.key):
                     origin = self._identify(context)
-                    request = await large_messages.decode(method.request, data)
+                    request = await self._read_request(method, context)
                     call = self._build_call(method, origin, request, context)
                     await self._send_replies(call, context)
             except (BlixardError, ConnectionError) as error:
@@ -125,7 +130,7 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
                     request = await self._read_upload_request(method, frames)
                     async with aclosing(self._read_upload_body(method, frames)) as body:
                         call = self._build_call(method, origin, request, context, body)
-                        return await large_messages.encode(await run_unary(self._dispatcher, call))
+                        return await self._run_unary(call, context)
             except BlixardError as error:
                 return await abort(context, error)
 
@@ -152,20 +157,34 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
 
         :raises ConnectionError: if the caller has stopped reading.
         """
-        begin = partial(context.send_initial_metadata, ())
-        keepalive = StreamKeepalive(call.method, self._limits, begin, partial(self._write, context))
+        write = partial(self._write, call, context)
+        keepalive = StreamKeepalive(call.method, self._limits, _headers_are_sent, write)
         if self._keepalive:
+            await send_headers(context)  # The peer server has done so for calls between nodes.
             call = replace(call, on_accepted=keepalive.start)
         async with aclosing(keepalive), aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
                 await keepalive.send(item)
 
-    async def _write(self, context: Any, item: Value) -> None:
+    async def _write(self, call: Call, context: Any, item: Value) -> None:
+        data = convert.encode(item)
+        release = self._unsent_replies.charge(call, len(data))
         try:
             async with asyncio.timeout(self._limits.write_seconds):
-                await context.write(convert.encode(item))
-        except TimeoutError as error:
-            raise ConnectionResetError("the caller has stopped reading") from error
+                await context.write(data)
+        except BaseException as error:
+            # grpc cannot withdraw a message, and holds it until the call ends.
+            context.add_done_callback(lambda _: release())
+            if isinstance(error, TimeoutError | grpc.aio.InternalError):
+                raise ConnectionResetError("the caller has stopped reading") from error
+            raise
+        release()
+
+    async def _run_unary(self, call: Call, context: Any) -> bytes:
+        data = await large_messages.encode(await run_unary(self._dispatcher, call))
+        release = self._unsent_replies.charge(call, len(data))
+        context.add_done_callback(lambda _: release())
+        return data
 
     def _unknown_method_handler(self, path: str) -> Callable[[Any, Any], Any]:
         async def unknown(_: Any, context: Any) -> None:
@@ -213,6 +232,16 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
         except TimeoutError as error:
             raise _stalled_error(self._limits) from error
 
+    async def _read_request(self, method: Method, context: Any) -> Value:
+        try:
+            async with asyncio.timeout(self._limits.read_seconds):
+                data = await context.read()
+        except TimeoutError as error:
+            raise _stalled_error(self._limits) from error
+        if data is grpc.aio.EOF:
+            raise BlixardError(Code.INVALID_ARGUMENT, "the call contains no request")
+        return await large_messages.decode(method.request, data)
+
     async def _read_upload_request(self, method: Method, frames: AsyncIterator[bytes]) -> Value:
         data = await self._next_frame(frames)
         frame = None if data is None else _decode_frame(method, data)
@@ -246,6 +275,10 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
             if not frame.data:
                 return
             yield frame.data
+
+
+async def _headers_are_sent() -> None:
+    """Do nothing, because a gRPC stream sends its headers at the start."""
 
 
 async def _read_inputs(method: Method, frames: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:

@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator
 from typing import Any
 
 import grpc
-from grpc_health.v1 import health_pb2, health_pb2_grpc
+from grpc_health.v1 import health, health_pb2
 
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.services.base.call import Dispatcher
@@ -20,13 +20,29 @@ from blixard.services.base.call import Dispatcher
 _WATCH_SECONDS = 1.0
 
 
-class Health(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc has no types
+class Health:
     """Reports SERVING while the daemon is ready, for the server ("") and for each service."""
 
     def __init__(self, dispatcher: Dispatcher, services: frozenset[str]) -> None:
         self._dispatcher = dispatcher
         self._services = services | {""}
         self._closing = asyncio.Event()
+
+    def generic_handler(self) -> Any:
+        """Return the service as a generic handler.
+
+        The generated ``add_HealthServicer_to_server`` registers the methods instead. grpc serves
+        registered methods before any generic handler, which would bypass the token check.
+        """
+        codec = (
+            health_pb2.HealthCheckRequest.FromString,
+            health_pb2.HealthCheckResponse.SerializeToString,
+        )
+        methods = {
+            "Check": grpc.unary_unary_rpc_method_handler(self.Check, *codec),
+            "Watch": grpc.unary_stream_rpc_method_handler(self.Watch, *codec),
+        }
+        return grpc.method_handlers_generic_handler(health.SERVICE_NAME, methods)
 
     def close(self) -> None:
         """Send NOT_SERVING to watchers and end their streams."""

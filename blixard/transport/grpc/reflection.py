@@ -17,22 +17,23 @@ from google.rpc import error_details_pb2  # noqa: F401 - lets clients decode err
 from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from blixard.schema.descriptors import pool
-from blixard.transport.grpc.listener import Listener
 
 _SERVICE_NAMES = (reflection.SERVICE_NAME, reflection.SERVICE_NAME.replace("v1alpha", "v1"))
 
 
-def add_reflection(listener: Listener, services: Iterable[str]) -> None:
-    """Add reflection for these services, and for reflection itself, to a listener."""
+def add_reflection(server: Any, services: Iterable[str]) -> None:
+    """Add reflection for these services, and for reflection itself, to a grpc.aio server."""
     servicer = reflection.aio.ReflectionServicer((*services, *_SERVICE_NAMES), pool=_Descriptors())
     handler = grpc.stream_stream_rpc_method_handler(
         servicer.ServerReflectionInfo,
         request_deserializer=reflection_pb2.ServerReflectionRequest.FromString,
         response_serializer=reflection_pb2.ServerReflectionResponse.SerializeToString,
     )
-    listener.add_generic_rpc_handlers(
-        grpc.method_handlers_generic_handler(name, {"ServerReflectionInfo": handler})
-        for name in _SERVICE_NAMES
+    server.add_generic_rpc_handlers(
+        [
+            grpc.method_handlers_generic_handler(name, {"ServerReflectionInfo": handler})
+            for name in _SERVICE_NAMES
+        ]
     )
 
 

@@ -3,26 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote, unquote
 
 import grpc
-from grpc_health.v1 import health, health_pb2_grpc
+from grpc_health.v1 import health
 
 from blixard.model.errors import BlixardError
 from blixard.schema.descriptors import PACKAGE
 from blixard.schema.methods import METHODS
-from blixard.security.tls import load_pems
 from blixard.services.base.call import Dispatcher
 from blixard.transport.calls import Observer, Origin, authenticate, check_has_role, null_observer
+from blixard.transport.grpc.api_limits import CALLS_MAX, server_options
+from blixard.transport.grpc.certificate import ServerCertificate
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.grpc.handlers import Identify, MethodHandlers
 from blixard.transport.grpc.health import Health
-from blixard.transport.grpc.listener import Listener
 from blixard.transport.grpc.reflection import add_reflection
+from blixard.transport.grpc.serving import RunningCalls, bind_port
 from blixard.transport.limits import Limits
-from blixard.transport.listening import tcp_listener
 from blixard.transport.proxies import FORWARDED_FOR, TrustedProxies
 from blixard.transport.unix_socket import PublishedSocket
 
@@ -44,10 +44,9 @@ class GrpcServer:
         self._dispatcher = dispatcher
         self._observer = observer
         self._limits = limits or Limits()
-        self._listeners: list[Listener] = []
-        self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self._context.minimum_version = ssl.TLSVersion.TLSv1_3
-        self._context.set_alpn_protocols(["h2"])
+        self._servers: list[Any] = []
+        self._calls = RunningCalls()
+        self._certificate = ServerCertificate()
         self._health_services: list[Health] = []
         self._published: list[PublishedSocket] = []
 
@@ -58,8 +57,18 @@ class GrpcServer:
             listening on `path`. See `PublishedSocket.claim`.
         """
         published = PublishedSocket(path, group=group)
-        sock = await published.listen()
-        self._new_listener(lambda _: Origin(self._dispatcher.unix_principal(None))).listen(sock)
+        await asyncio.to_thread(published.claim)
+        address = f"unix:{quote(str(published.staging))}"
+        server = self._new_server(lambda _: Origin(self._dispatcher.unix_principal(None)))
+        try:
+            bind_port(path, lambda: server.add_insecure_port(address))
+            await server.start()
+            await asyncio.to_thread(published.publish)
+        except BaseException:
+            await server.stop(None)
+            published.release()
+            raise
+        self._servers.append(server)
         self._published.append(published)
 
     async def listen_tls(self, host: str, port: int, *, certificate: bytes, key: bytes) -> int:
@@ -70,44 +79,53 @@ class GrpcServer:
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         self.present(certificate, key)
-        sock = await asyncio.to_thread(tcp_listener, host, port)
-        bound_port: int = sock.getsockname()[1]
-        self._new_listener(self._origin, _TokenGate(self._dispatcher)).listen(sock, self._context)
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        server = self._new_server(self._origin, _TokenGate(self._dispatcher))
+        credentials = self._certificate.credentials()
+        bound_port = bind_port(address, lambda: server.add_secure_port(address, credentials))
+        await server.start()
+        self._servers.append(server)
         return bound_port
 
     def present(self, certificate: bytes, key: bytes) -> None:
         """Present this certificate on future connections. PEM, as for `listen_tls`."""
-        load_pems(self._context, certificate, key)
+        self._certificate.replace(key, certificate)
 
     async def close(self, grace_seconds: float = 5.0) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, cancel the rest."""
         for service in self._health_services:
             service.close()
-        await asyncio.gather(*(listener.close(grace_seconds) for listener in self._listeners))
+        await asyncio.gather(*(server.stop(grace_seconds) for server in self._servers))
+        await self._calls.wait()
         for published in self._published:
             await asyncio.to_thread(published.release)
-        self._listeners, self._health_services, self._published = [], [], []
+        self._servers, self._health_services, self._published = [], [], []
 
     def _origin(self, context: Any) -> Origin:
-        metadata, address = context.invocation_metadata(), context.host
+        metadata, address = context.invocation_metadata(), _host_of(context.peer())
         principal = authenticate(self._dispatcher, dict(metadata).get("authorization"))
         if self._proxies:
             forwarded = (value for name, value in metadata if name == FORWARDED_FOR)
             address = self._proxies.caller_address(address, forwarded)
         return Origin(principal, address=address)
 
-    def _new_listener(self, identify: Identify, *first: grpc.GenericRpcHandler) -> Listener:
-        listener = Listener(self._limits)
-        self._listeners.append(listener)
+    def _new_server(self, identify: Identify, *first: grpc.GenericRpcHandler) -> Any:
+        server = grpc.aio.server(
+            options=server_options(self._limits), maximum_concurrent_rpcs=CALLS_MAX
+        )
         methods = MethodHandlers(
             self._dispatcher, identify, observer=self._observer, limits=self._limits, keepalive=True
         )
-        listener.add_generic_rpc_handlers((*first, methods))
         status = Health(self._dispatcher, _SERVICES)
         self._health_services.append(status)
-        health_pb2_grpc.add_HealthServicer_to_server(status, listener)
-        add_reflection(listener, (*_SERVICES, health.SERVICE_NAME))
-        return listener
+        server.add_generic_rpc_handlers((self._calls, *first, methods, status.generic_handler()))
+        add_reflection(server, (*_SERVICES, health.SERVICE_NAME))
+        return server
+
+
+def _host_of(peer: str) -> str:
+    """Return the IP address in grpc's ``ipv4:10.0.0.1:4000`` or ``ipv6:%5B::1%5D:4000``."""
+    return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
 
 
 class _TokenGate(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types

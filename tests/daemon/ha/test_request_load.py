@@ -1,4 +1,4 @@
-"""A flood of reads and dry runs causes no election, costs no lease, and does not prevent failover.
+"""A flood of requests causes no election, costs no lease, and does not prevent failover.
 
 BLIXARD_SITE_VMS, BLIXARD_SITE_CALLERS, BLIXARD_SITE_SECONDS and BLIXARD_SITE_FORKS set the size.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 from collections import Counter
 from http import HTTPStatus
 from pathlib import Path
@@ -20,13 +21,24 @@ from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.running_site import CALL_SECONDS, running_site
 from tests.support.clusters.site_callers import CALLS, repeating_calls
 from tests.support.clusters.site_requests import REFUSED
-from tests.support.programs.daemon import DaemonProcess
+from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.waiting import TIMEOUT_SECONDS, until
 
 VMS = int(os.environ.get("BLIXARD_SITE_VMS", "30"))
 CALLERS = int(os.environ.get("BLIXARD_SITE_CALLERS", "10"))
 SECONDS = int(os.environ.get("BLIXARD_SITE_SECONDS", "5"))
 FORKS = int(os.environ.get("BLIXARD_SITE_FORKS", "3"))
+GRPC_LOADS = (
+    ("calls", False),
+    ("calls", True),
+    ("cancelled-calls", False),
+    ("cancelled-calls", True),
+    ("streams", True),
+    ("connections", False),
+)
+"""The loads of `grpc_flood`, and whether they have a token."""
+GRPC_LOAD_SECONDS = 10
+"""Together the loads last for two leases."""
 
 pytestmark = [pytest.mark.long, pytest.mark.programs, pytest.mark.timeout(900 + SECONDS + 3 * VMS)]
 
@@ -119,3 +131,29 @@ async def test_flood_of_requests_harms_neither_leases_nor_failover(tmp_path: Pat
         finally:
             for name, daemon in cluster.daemons.items():
                 (tmp_path / f"{name}.log").write_text(daemon.log)
+
+
+async def test_grpc_floods_harm_neither_leases_nor_the_leader() -> None:
+    async with running_site(3) as cluster:
+        leader = cluster.daemons[await cluster.leader()]
+        term, port = raft_term(cluster), leader.ready["grpc"].rpartition(":")[2]
+        disarmed = count_events(cluster, DISARMED)
+        async with AsyncClient(leader.endpoint) as client:
+            token = await client.create_token("flood", Role.VIEWER)
+        for load, has_token in GRPC_LOADS:
+            flood = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-m", "tests.support.network.grpc_flood"),
+                *(load, str(GRPC_LOAD_SECONDS), port, token if has_token else ""),
+                cwd=ROOT,
+                stdout=asyncio.subprocess.PIPE,
+            )
+            sent, _ = await flood.communicate()
+            print(f"{load}, token: {has_token}, sent: {int(sent)}")
+            assert int(sent) > 0
+            assert raft_term(cluster) == term, load
+        assert count_events(cluster, DISARMED) == disarmed
+        assert not count_events(cluster, *FAILURE_EVENTS)
+        async with AsyncClient(
+            leader.grpc_tls_endpoint, token=token, ca_file=leader.ca_file, timeout=CALL_SECONDS
+        ) as client:
+            assert [vm.armed for vm in (await client.ha_status()).vms] == [True] * 3

@@ -58,7 +58,7 @@ _BLIXARD_MODULES = (
 )
 _LIBRARIES = (
     *("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml"),
-    *("google.protobuf.descriptor_pb2", "h2.connection", "msgspec", "rpds", "structlog"),
+    *("google.protobuf.descriptor_pb2", "msgspec", "rpds", "structlog"),
 )
 _fork_servers: list[ForkServer] = []
 _starts = itertools.count()

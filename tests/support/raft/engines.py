@@ -23,6 +23,8 @@ from pathlib import Path
 from random import SystemRandom
 from typing import Any, Protocol
 
+import grpc
+
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.raft.options import Options
@@ -30,10 +32,7 @@ from blixard.consensus.storage.raft.bootstrap import create_for_bootstrap
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.security.pki import NodeCredentials
-from blixard.transport.grpc.listener import Listener
 from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
-from blixard.transport.limits import Limits
-from blixard.transport.listening import tcp_listener
 from tests.support.security.member_certificates import CLUSTER, authority, member
 
 _HOST = "127.0.0.1"
@@ -199,8 +198,8 @@ async def _serve(service: Service, config: _MemberConfig) -> None:
     )
     await wire.listen(config.bind, engine)
     await engine.start()
-    clients = Listener(Limits())
+    clients = grpc.aio.server()
     clients.add_generic_rpc_handlers((service,))
-    host, port = config.clients.rsplit(":", 1)
-    clients.listen(tcp_listener(host, int(port)))
+    clients.add_insecure_port(config.clients)
+    await clients.start()
     await asyncio.Event().wait()

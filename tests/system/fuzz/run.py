@@ -18,7 +18,7 @@ FINDINGS_MAX = 20
 GROWTH_MIB_MAX = 32.0
 PROGRESS_EVERY = 10_000
 _MIX = {"converter": 9, "body": 9, "seed": 1, "xml": 1, "agent": 2, "frames": 5}
-_MIX |= {"http2": 5, "image_peer": 5}
+_MIX |= {"image_peer": 5}
 _WEIGHTS = [_MIX[name] for name in TARGETS]
 
 

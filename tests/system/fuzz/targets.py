@@ -50,7 +50,6 @@ from blixard.transport.grpc.errors import status_of
 from blixard.transport.http.codec import decode_error, decode_request, encode_error
 from blixard.transport.quic import framing
 from tests.support.samples import sample
-from tests.system.fuzz.http2 import http2
 from tests.system.fuzz.image_peers import image_peer
 from tests.system.fuzz.mutations import bytes_mutated, deep_text, json_mutated
 from tests.system.fuzz.values import TEXTS, valid_directory, valid_spec
@@ -220,7 +219,6 @@ TARGETS: dict[str, Callable[[random.Random], bool]] = {
     "xml": xml,
     "agent": agent,
     "frames": frames,
-    "http2": http2,
     "image_peer": image_peer,
 }
 

@@ -31,7 +31,7 @@ def test_random_sample_has_no_findings(pytestconfig: pytest.Config) -> None:
     assert not report.findings, format_report(report)
     assert not report.grew, format_report(report)
     # Each target must exercise both acceptance and rejection.
-    for name in ("converter", "body", "agent", "frames", "http2"):
+    for name in ("converter", "body", "agent", "frames"):
         assert report.accepted[name] > SAMPLE / 100, format_report(report)
         assert report.refused[name] > SAMPLE / 100, format_report(report)
     assert report.accepted["seed"] + report.accepted["xml"] > SAMPLE / 30, format_report(report)

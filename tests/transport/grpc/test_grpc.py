@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -30,13 +29,10 @@ from tests.support.security.certificates import certificates
 from tests.support.tasks import start_task
 from tests.support.transport.scripted_dispatcher import TOKEN, ScriptedDispatcher
 from tests.support.unix import short_directory
-from tests.transport.grpc.http2.raw import connected
 
 LIST = "/blixard.v1.VmService/ListVms"
 UPLOAD = "/blixard.v1.VmImageService/UploadVmImage"
-IMAGES = "/blixard.v1.VmImageService/ListVmImages"
 CONSOLE = "/blixard.v1.VmService/ReadVmConsole"
-FLOOD, MODEST = 1000, 5
 
 
 @dataclass
@@ -291,30 +287,6 @@ async def test_port_in_use_is_an_error_that_names_it() -> None:
         await second.listen_tls("127.0.0.1", port, certificate=pems.server, key=pems.key)
     await first.close(0.1)
     await second.close(0.1)
-
-
-async def test_flood_on_one_connection_does_not_starve_other_connections(
-    rig: ServerAndChannel,
-) -> None:
-    async def empty_reply(call: Call) -> Value:
-        return r.ListVmsReply()
-
-    rig.dispatcher.on_unary(method("VmService", "ListVms"), empty_reply)
-    path = rig.folder / "grpc.sock"
-    async with AsyncExitStack() as stack:
-        flooder, *modest = [
-            await stack.enter_async_context(connected(path)) for _ in range(1 + MODEST)
-        ]
-        # All requests are written before the server reads any of them.
-        flood = flooder.calls(FLOOD, LIST)
-        asked = [client.call(path=IMAGES) for client in modest]
-        for client, call in zip(modest, asked, strict=True):
-            assert await client.status(call) == 0
-        assert await flooder.status(flood[-1]) == 0
-    order = [call.method.name for call in rig.dispatcher.calls]
-    assert len(order) == FLOOD + MODEST
-    last = max(at for at, name in enumerate(order) if name == "ListVmImages")
-    assert last < FLOOD // 4, last
 
 
 async def test_certificate_is_replaced_without_dropping_calls() -> None:

@@ -29,6 +29,7 @@ from blixard.transport.grpc.peer.guard import MembershipGuard
 from blixard.transport.grpc.peer.handshakes import HandshakeTracker
 from blixard.transport.grpc.peer.segment_size import limit_segment_size
 from blixard.transport.grpc.peer.stream import SERVICE
+from blixard.transport.grpc.serving import RunningCalls, bind_port, send_headers
 from blixard.transport.grpc.window import WINDOW_OPTIONS
 from blixard.transport.peer_streams import (
     ACCEPTED,
@@ -46,8 +47,6 @@ from blixard.transport.peer_streams import (
 
 _HANDLER_ATTRIBUTES = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
 """The attributes of grpc.RpcMethodHandler that can hold its function, by streaming mode."""
-_CANCELLATION_SECONDS = 5.0
-"""How long `close` waits for cancelled calls. A call may be blocked on a disk that hangs."""
 
 _log = structlog.get_logger(__name__)
 
@@ -68,7 +67,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         self._api: Any = None
         self._certificate = ServerCertificate()
         self._server: Any = None
-        self._calls: set[asyncio.Task[Any]] = set()
+        self._calls = RunningCalls()
         self._loop = asyncio.get_running_loop()
         self._stream_handlers: dict[str, StreamHandler] = {
             MESSAGES: self._serve_messages,
@@ -98,8 +97,8 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
                 *WINDOW_OPTIONS,
             )
         )
-        server.add_generic_rpc_handlers((self,))
-        port = _bind_port(address, lambda: server.add_secure_port(address, credentials))
+        server.add_generic_rpc_handlers((self._calls, self))
+        port = bind_port(address, lambda: server.add_secure_port(address, credentials))
         if not await in_thread(partial(limit_segment_size, port)):
             _log.warning("cannot limit the packet size of the listener for other nodes", port=port)
         await server.start()
@@ -129,16 +128,10 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         self._handshakes.close()
         if self._server is not None:
             await self._server.stop(grace_seconds)
-        # grpc cancels the calls' tasks only after `stop` has returned. If the event loop ends
-        # before those tasks do, grpc logs a traceback for each call.
-        if self._calls:
-            await asyncio.wait(self._calls, timeout=_CANCELLATION_SECONDS)
+        await self._calls.wait()
 
     def service(self, details: Any) -> Any:
         """Return the handler for a path. Every handler checks membership first."""
-        if (call := asyncio.current_task()) is not None:
-            self._calls.add(call)
-            call.add_done_callback(self._calls.discard)
         path: str = details.method
         purpose = path.removeprefix(SERVICE)
         if purpose != path and purpose in PURPOSES:
@@ -155,7 +148,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         """Admit a node's call, and turn a BlixardError into the call's status."""
         self._handshakes.record_authenticated(context.peer())
         if response_streaming:
-            await _send_headers(context)
+            await send_headers(context)
         try:
             async with self._guard.admit_call(context) as member:
                 yield member
@@ -259,30 +252,3 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     def _on_handshake(self) -> None:
         """Record a new connection. Called on a grpc thread."""
         self._loop.call_soon_threadsafe(self._handshakes.record_started)
-
-
-async def _send_headers(context: Any) -> None:
-    """Send a stream's headers now, before the server has any reason to cancel the call.
-
-    By default, grpc sends the headers with the first write. If that write is cancelled, grpc does
-    not record that the headers were sent. grpc then tries to send them again with the status. That
-    attempt fails, and the caller waits indefinitely.
-    """
-    try:
-        await context.send_initial_metadata(())
-    except grpc.aio.InternalError as gone:
-        raise asyncio.CancelledError from gone
-
-
-def _bind_port(address: object, bind: Callable[[], int]) -> int:
-    """Return the port from `bind`.
-
-    :raises BlixardError: FAILED_PRECONDITION on failure.
-    """
-    try:
-        return bind()
-    except RuntimeError as error:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"cannot listen on {address}: the address is in use, or does not belong to this host",
-        ) from error
