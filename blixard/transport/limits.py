@@ -21,7 +21,7 @@ class Limits:
     """The most memory that one caller's QUIC calls, or its unsent gRPC replies, can occupy."""
 
     idle_seconds: float = 60.0
-    """How long a connection may stay idle, or take to send the headers of an HTTP request."""
+    """How long an HTTP connection may stay idle or take to send a request's headers."""
 
     handshake_seconds: float = 10.0
     """How long a TLS handshake may take."""

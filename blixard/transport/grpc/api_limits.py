@@ -31,7 +31,6 @@ def server_options(limits: Limits) -> tuple[tuple[str, int], ...]:
         ("grpc.max_concurrent_streams", _CALLS_PER_CONNECTION_MAX),
         ("grpc.max_allowed_incoming_connections", _CONNECTIONS_MAX),
         ("grpc.server_handshake_timeout_ms", round(limits.handshake_seconds * 1000)),
-        ("grpc.max_connection_idle_ms", round(limits.idle_seconds * 1000)),
         # With probing, grpc would enlarge the window.
         ("grpc.http2.bdp_probe", 0),
         ("grpc.http2.lookahead_bytes", _WINDOW_BYTES),

@@ -46,7 +46,8 @@ async def half_open_handshakes(env: DualCluster) -> str:
 
 @dual
 async def flooding_client(env: DualCluster) -> str:
-    """one client keeps 200 calls in flight while another makes single calls, on each transport"""
+    """one client keeps 200 calls in flight while another makes single calls, on HTTPS and QUIC"""
+    # The gRPC server accepts calls in arrival order, so it has no such guarantee.
     daemon, admin = env.cluster.daemons["n1"], env.clients["n1"]
     certificate = env.root / f"{env.new_name()}.pem"
     certificate.write_bytes(await admin.create_certificate(certificate.stem, Role.VIEWER))
@@ -55,7 +56,6 @@ async def flooding_client(env: DualCluster) -> str:
     shares = {}
     for transport, endpoint in {
         "HTTPS": daemon.https_endpoint,
-        "gRPC": daemon.grpc_tls_endpoint,
         "QUIC": f"quic://{daemon.ready['quic']}",
     }.items():
         async with _flood({"endpoint": endpoint, "token": greedy} | credentials) as flood:
