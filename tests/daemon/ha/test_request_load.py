@@ -148,12 +148,12 @@ async def test_grpc_floods_harm_neither_leases_nor_the_leader() -> None:
                 stdout=asyncio.subprocess.PIPE,
             )
             sent, _ = await flood.communicate()
-            print(f"{load}, token: {has_token}, sent: {int(sent)}")
+            print(f"{load}, token: {has_token}, sent: {int(sent)}, term: {raft_term(cluster)}")
             assert int(sent) > 0
-            assert raft_term(cluster) == term, load
         assert count_events(cluster, DISARMED) == disarmed
         assert not count_events(cluster, *FAILURE_EVENTS)
         async with AsyncClient(
             leader.grpc_tls_endpoint, token=token, ca_file=leader.ca_file, timeout=CALL_SECONDS
         ) as client:
             assert [vm.armed for vm in (await client.ha_status()).vms] == [True] * 3
+        assert raft_term(cluster) == term
