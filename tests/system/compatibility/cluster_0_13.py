@@ -1,14 +1,16 @@
-"""A cluster of three voters of version 0.13.0, with the resources of work.py and work_0_13.py."""
+"""Three voters of an earlier version, with the resources of work.py and work_0_13.py."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 from blixard.client.blocking import Client
+from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake import content
+from blixard.hypervisor.fake.store import FakeStore
 from blixard.hypervisor.host.layout import Layout
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ANY_PORT, DaemonProcess
@@ -21,6 +23,9 @@ from tests.system.compatibility.version import (
     run_workload_0_13,
 )
 from tests.system.compatibility.work_0_13 import BLOCKS, POOLS, pool_disks
+
+ANY_PORTS = dict.fromkeys(("p2p.bind_address", "migration.bind_address"), ANY_PORT)
+"""The settings that `DaemonProcess` sets by itself only for the current version."""
 
 
 def create_storage(old_version: Path, root: Path) -> dict[str, str]:
@@ -57,11 +62,10 @@ async def populated_cluster(
                 last = max(replicated_at())
                 wait_until(lambda last=last: min(replicated_at()) > last, "newer replicas")
 
-    ports = dict.fromkeys(("p2p.bind_address", "migration.bind_address"), ANY_PORT)
     async with Cluster(
         root,
         program=old_version,
-        settings={**create_storage(old_version, root), **ports, **settings},
+        settings={**create_storage(old_version, root), **ANY_PORTS, **settings},
         prelude=run_in_directory(root),
         on_bootstrapped=fill,
     ) as cluster:
@@ -75,7 +79,17 @@ def ha_disks(client: Client, root: Path, host: DaemonProcess) -> list[Path]:
     return [replicated, *pool_disks(client, root / "pools", "ha-shared")]
 
 
+def guest_boots(daemons: Iterable[DaemonProcess]) -> dict[tuple[str, str], int]:
+    """Return how often each running guest has been started, by its node and its name."""
+    return {
+        (daemon.name, record.domain.name): record.boots
+        for daemon in daemons
+        for record in FakeStore(daemon.data_dir / "fake").load().values()
+        if record.state is DomainState.RUNNING
+    }
+
+
 def check_disks(paths: list[Path]) -> None:
-    """Assert that each disk has the data that version 0.13.0 has stored."""
+    """Assert that each disk has the data that the earlier version has stored."""
     for disk in map(content.DiskContent, paths):
         assert {offset: disk.read(offset, len(data)) for offset, data in BLOCKS.items()} == BLOCKS

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import base64
 import enum
-import importlib
 import itertools
 import pickle
 import random
@@ -29,11 +28,10 @@ import msgspec
 from msgspec.structs import asdict, replace
 from rpds import HashTrieMap, Queue
 
+from blixard.model.replicated import commands
+from blixard.state import apply as rules
 from blixard.state import audit, codec
 from blixard.state.cluster import ClusterState
-
-rules: Any = importlib.import_module("blixard.state.apply")
-commands = rules.c  # The path of this module differs between versions.
 
 COMMANDS_PER_LOG = 4
 _IDENTIFYING_FIELDS = frozenset({"uuid", "name", "id", "level", "number"})
@@ -72,7 +70,7 @@ def _mutable_fields(value: msgspec.Struct) -> list[str]:
     return [name for name in value.__struct_fields__ if name not in _IDENTIFYING_FIELDS]
 
 
-def _is_accepted(state: ClusterState, command: object) -> bool:
+def _is_accepted(state: ClusterState, command: commands.Command) -> bool:
     with suppress(Exception):
         return rules.apply(state, command).outcome.code is None
     return False

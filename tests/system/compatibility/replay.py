@@ -28,7 +28,7 @@ from blixard.state import codec
 from tests.support.programs.released_versions import extract_version
 from tests.system.compatibility import generated_logs
 from tests.system.compatibility.generated_logs import Effects, apply_entry
-from tests.system.compatibility.version import RELEASES
+from tests.system.compatibility.version import LAST_RELEASE
 
 Log = tuple[bytes, list[tuple[bytes, Effects]]]
 _REPETITIONS = 40
@@ -117,7 +117,7 @@ def _changes(old: Any, new: Any, path: str) -> Iterator[tuple[str, str]]:
 def main() -> int:
     """Print the differences, and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--commit", default=RELEASES[-1].commit, help="default: the last release")
+    parser.add_argument("--commit", default=LAST_RELEASE.commit, help="default: the last release")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--logs", type=int, default=1500, help="number of logs per feature level")
     parser.add_argument("--all-levels", action="store_true", help="include the older levels")

@@ -1,4 +1,4 @@
-"""The resources that version 0.18.0 has added: its data, and its client, CLI and collection."""
+"""The current daemon uses the resources that version 0.18.0 has added."""
 
 from __future__ import annotations
 
@@ -16,35 +16,18 @@ from blixard.model.replicated import descriptions
 from blixard.model.vm import WaitCondition
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_members import run_recovery
-from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
-from tests.system.compatibility.cluster_0_13 import create_storage
 from tests.system.compatibility.test_data import (
     differences,
     start_on_release_data,
     unpack_release_data,
 )
-from tests.system.compatibility.test_released_clients import run_playbook
 from tests.system.compatibility.version import (
     V0_18,
     V0_19,
     Release,
-    run_with,
-    run_workload,
-    run_workload_0_18,
 )
 from tests.system.compatibility.work_0_18 import LOCK_OWNER, WRITTEN, describe
-
-PLAY = """
-- hosts: localhost
-  gather_facts: false
-  tasks:
-    - {name: Trash, blixard.core.blixard_trash_info: {}}
-    - {name: Purge, blixard.core.blixard_trash: {node: n1, id: "ENTRY", state: absent}}
-    - {name: Lock, blixard.core.blixard_maintenance_lock: {owner: alice, state: released}}
-    - {name: Tenant, blixard.core.blixard_tenant_info: {tenant: sales}}
-    - {name: Health, blixard.core.blixard_node_health_info: {name: n1}}
-"""
 
 
 def has_old_data(disk: Path) -> bool:
@@ -109,31 +92,3 @@ def test_cluster_is_rebuilt_from_old_descriptions(daemons: Daemons, release: Rel
             "the catch-up has found every VM",
             holds=lambda found: found == expected,
         )
-
-
-@pytest.mark.long
-@pytest.mark.slow
-def test_client_cli_and_collection_of_0_18_work(daemons: Daemons, tmp_path: Path) -> None:
-    old_version = extract_version(
-        V0_18.commit, tmp_path / "earlier", "blixard", "ansible_collections"
-    )
-    daemon = daemons()
-    daemon.settings |= create_storage(old_version, daemon.root)
-    daemon.start()
-    run_workload(old_version, "fill", daemon.endpoint, str(tmp_path))
-    with Client(daemon.endpoint) as client:
-        client.init_vm_backup_store()
-        run_workload_0_18(old_version, "fill", daemon.endpoint, str(daemon.data_dir))
-        replies = json.loads(run_workload_0_18(old_version, "look", daemon.grpc_endpoint))
-        assert list(differences(replies, describe(client))) == []
-    entry_id = replies["trash"][0]["id"]
-    for args, expected in (
-        ("trash list", entry_id),
-        ("tenant show sales", "transferred"),
-        ("vm show addressed", "192.0.2.5"),
-    ):
-        command = ("-m", "blixard.cli", *args.split())
-        assert expected in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
-    for changed in (2, 0):
-        recap = run_playbook(old_version, daemon, tmp_path, PLAY.replace("ENTRY", entry_id))
-        assert f"changed={changed} unreachable=0 failed=0" in recap

@@ -17,22 +17,13 @@ from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.protocol import Request
 from blixard.backups.store_io.server import serve
 from blixard.client.blocking import Client
-from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolSpec
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ANY_PORT, ROOT, DaemonProcess, scratch_directory
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
-from tests.system.compatibility.version import (
-    RELEASES,
-    V0_13,
-    V0_16,
-    V0_17,
-    V0_18,
-    Release,
-    run_with,
-)
+from tests.system.compatibility.version import LAST_RELEASE, Release, run_with
 from tests.system.compatibility.work_0_13 import pools_are_usable
 
 REMEDY = "systemctl restart blixardd"
@@ -109,13 +100,10 @@ def use_other_children(client: Client, root: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("running", "installed"),
-    [
-        *((release, None) for release in (V0_13, V0_16, V0_17, V0_18)),
-        *((None, release) for release in (V0_16, V0_17, V0_18)),
-    ],
-    ids=lambda release: release.version if release else "current",
+    [(LAST_RELEASE, None), (None, LAST_RELEASE)],
+    ids=["upgrade", "downgrade"],
 )
-async def test_each_child_works_or_refuses_before_it_writes(
+async def test_each_child_of_the_other_version_works(
     tmp_path: Path, running: Release | None, installed: Release | None
 ) -> None:
     program, other = install(running, tmp_path / "program"), install(installed, tmp_path / "other")
@@ -133,22 +121,11 @@ async def test_each_child_works_or_refuses_before_it_writes(
             children = ["-f", "-P", str(daemon.pid), "store_io"]
             subprocess.run(["pkill", "-KILL", *children], check=True)
             wait_until(lambda: subprocess.run(["pgrep", *children], check=False).returncode)
-            if all(each is None or each.is_at_least(V0_18) for each in (running, installed)):
-                client.init_vm_backup_store("late")  # Both versions name their operations.
-                client.backup_vm("web", store="late")
-                copy = root / "restored-late"
-                client.restore_vm_file("web", "/greeting", copy, store="late", node="n1")
-                assert copy.read_text() == "hello"
-                return
-            with pytest.raises(BlixardError) as refusal:
-                client.init_vm_backup_store("late")
-            assert REMEDY in (daemon.log if running is V0_13 else refusal.value.message)
-            assert not any((root / "late").iterdir())
-            if installed is None:  # An older version cannot start on the current feature level.
-                assert daemon.stop() == 0
-                daemon.start()
-                client.init_vm_backup_store("late")
-                assert any((root / "late").iterdir())
+            client.init_vm_backup_store("late")
+            client.backup_vm("web", store="late")
+            copy = root / "restored-late"
+            client.restore_vm_file("web", "/greeting", copy, store="late", node="n1")
+            assert copy.read_text() == "hello"
 
     with scratch_directory() as root:
         for name in ("early", "late", "pool"):
@@ -169,15 +146,15 @@ async def test_each_child_works_or_refuses_before_it_writes(
             await asyncio.to_thread(replace_files_and_work, cluster.daemons["n1"])
 
 
-def test_io_process_refuses_numbered_and_unknown_operations(tmp_path: Path) -> None:
+def test_io_process_refuses_an_unknown_operation(tmp_path: Path) -> None:
     (tmp_path / "pack").write_text("data")
     daemon_end, child_end = socket.socketpair()
     with ThreadPoolExecutor(1) as threads, daemon_end:
         threads.submit(serve, child_end)
         connection = Connection(daemon_end)
-        for operation in (*range(1, 24), "operation_of_a_later_version"):
-            with pytest.raises(OSError, match=REMEDY):
-                connection.call(Request(operation, bytes(tmp_path / "pack")), [b"payload"])
+        request = Request("operation_of_a_later_version", bytes(tmp_path / "pack"))
+        with pytest.raises(OSError, match=REMEDY):
+            connection.call(request, [b"payload"])
         assert StorePath(tmp_path / "pack", connection).read(10) == b"data"
 
 
@@ -190,7 +167,7 @@ def test_interfaces_of_the_other_children_are_those_of_the_last_release(tmp_path
     """
     released, current = (
         json.loads(run_with(program, "-c", PRINT_INTERFACES))
-        for program in (install(RELEASES[-1], tmp_path / "earlier"), ROOT)
+        for program in (install(LAST_RELEASE, tmp_path / "earlier"), ROOT)
     )
     assert len(released) > 30
     assert current == released

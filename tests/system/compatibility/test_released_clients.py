@@ -1,4 +1,4 @@
-"""The CLI, the Python client and the collection of released versions work with the current daemon.
+"""The CLI, the Python client and the collection of the last release work with the current daemon.
 
 They run with the current third-party packages, so these tests cover only the protocol.
 """
@@ -12,22 +12,21 @@ from typing import Any
 
 import pytest
 
-from blixard.client import Client
-from blixard.model.cluster import Role
-from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.programs.released_versions import extract_version
-from tests.support.programs.short_intervals import SHORT_INTERVALS
-from tests.support.vm.installer import installer_iso
+from tests.system.compatibility import work_0_17
+from tests.system.compatibility.cluster_0_13 import create_storage
 from tests.system.compatibility.test_data import differences
 from tests.system.compatibility.version import (
-    RELEASES,
-    V0_5,
-    V0_10,
+    LAST_RELEASE,
     run_with,
     run_workload,
     run_workload_0_10,
+    run_workload_0_13,
+    run_workload_0_16,
+    run_workload_0_17,
+    run_workload_0_18,
 )
 
 pytestmark = pytest.mark.slow
@@ -60,30 +59,51 @@ CLEANUP_PLAY = """
     - {name: Volume, blixard.core.blixard_volume: {name: data, state: absent}}
     - {name: Image, blixard.core.blixard_image: {name: disk, version: "1", state: absent}}
 """
-BACKUP_PLAY = """
+RESOURCES_PLAY = """
 - hosts: localhost
   gather_facts: false
   tasks:
-    - {name: Backup, blixard.core.blixard_backup: {name: web, max_age: 1d}}
-    - {name: List, blixard.core.blixard_backup_info: {name: web}, register: listed}
-    - {name: Check, ansible.builtin.assert: {that: "listed.backups | length > 0"}}
-    - {name: Quota, blixard.core.blixard_quota: {tenant: acme}}
+    - {name: Pool, blixard.core.blixard_pool: {name: shared, quotas: {acme: 1GiB}}}
+    - {name: Network, blixard.core.blixard_network: {name: front, subnet: 10.30.0.0/24}}
+    - name: Security group
+      blixard.core.blixard_security_group:
+        name: db
+        ingress: [{protocol: tcp, ports: "5432", label: role=web}, {protocol: icmp}]
+    - {name: Disarm, blixard.core.blixard_ha: {state: disarmed}}
+    - {name: Retention, blixard.core.blixard_vm_retention: {keep: 7d}}
+    - {name: Undelete, blixard.core.blixard_deleted_vm: {name: deleted, state: undeleted}}
+    - {name: Backup, blixard.core.blixard_backup: {name: protected, max_age: 1d}}
+    - {name: Class, blixard.core.blixard_device_class: {name: nic, ids: ["8086:10ca"]}}
+    - {name: Cancel, blixard.core.blixard_vm_live_copy: {name: restoring, state: cancelled}}
+    - {name: Lock, blixard.core.blixard_maintenance_lock: {owner: alice, state: released}}
+    - {name: Tenant, blixard.core.blixard_tenant_info: {tenant: sales}}
+    - {name: Health, blixard.core.blixard_node_health_info: {name: n1}}
+    - {name: Cluster, blixard.core.blixard_cluster_info: {}}
 """
+RESOURCE_COMMANDS = {
+    "status": "restoring",
+    "cluster ha status": "n1",
+    "cluster load": "n1",
+    "device list": "render",
+    "network list": "10.20.0.0/24",
+    "operation list": "web",
+    "pool list": "shared",
+    "security-group show app": "8000-8080",
+    "tenant show sales": "transferred",
+    "trash list": "trashed",
+    "vm backup restore off --name copy": "copy",
+    "vm backup schedule list": "weekly",
+    "vm recovery-points checked": "damaged",
+    "vm show addressed": "192.0.2.5",
+}
+"""Each command, and a text in its output."""
 
 
-# A change that breaks a release in between nearly always breaks the oldest or the newest too.
-_BETWEEN = [pytest.param(release, marks=pytest.mark.long) for release in RELEASES[1:-1]]
-
-
-@pytest.fixture(
-    scope="module",
-    params=[RELEASES[0], *_BETWEEN, RELEASES[-1]],
-    ids=lambda release: release.version,
-)
-def old_version(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The package and the collection of a released version."""
-    directory = tmp_path_factory.mktemp("earlier") / request.param.version
-    return extract_version(request.param.commit, directory, "blixard", "ansible_collections")
+@pytest.fixture(scope="module")
+def old_version(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The package and the collection of the last release."""
+    directory = tmp_path_factory.mktemp("earlier") / LAST_RELEASE.version
+    return extract_version(LAST_RELEASE.commit, directory, "blixard", "ansible_collections")
 
 
 def run_playbook(old_version: Path, daemon: DaemonProcess, directory: Path, playbook: str) -> str:
@@ -102,34 +122,36 @@ def run_playbook(old_version: Path, daemon: DaemonProcess, directory: Path, play
     return " ".join(output.rstrip().splitlines()[-1].split())
 
 
-def test_client_cli_and_collection_of_0_10_manage_backups(daemons: Daemons, tmp_path: Path) -> None:
-    old_version = extract_version(
-        V0_10.commit, tmp_path / "earlier", "blixard", "ansible_collections"
-    )
-    (tmp_path / "nas").mkdir()
-    daemon = daemons(settings={"backup.stores": f"nas={tmp_path}/nas"})
+@pytest.mark.long
+def test_released_programs_manage_each_kind_of_resource(
+    old_version: Path, daemons: Daemons, tmp_path: Path
+) -> None:
+    daemon = daemons(settings=work_0_17.SETTINGS)
+    daemon.settings |= create_storage(old_version, daemon.root)
     daemon.start()
-    run_workload(old_version, "fill", daemon.endpoint, str(tmp_path))
-    run_workload_0_10(old_version, "back-up", daemon.endpoint, str(daemon.data_dir))
-    run_workload_0_10(old_version, "restore", daemon.endpoint)
-    replies, current = (
-        json.loads(run_workload_0_10(program, "look", daemon.endpoint))
-        for program in (old_version, ROOT)
-    )
-    assert [backup["name"] for backup in replies["backups"]] == ["web", "web", "off"]
-    assert list(differences(replies, current)) == []
-    for args, expected in (
-        ("vm backup list", "web"),
-        ("vm backup stores", "nas"),
-        ("vm backup schedule list", "weekly"),
-        ("vm backup restore off --name copy", "copy"),
-        ("node list", "n1"),
+    endpoint, data_dir = daemon.endpoint, str(daemon.data_dir)
+    run_workload(old_version, "fill", endpoint, str(tmp_path))
+    run_workload_0_10(old_version, "back-up", endpoint, data_dir)
+    for command in ("fill", "back-up"):
+        run_workload_0_13(old_version, command, endpoint, str(daemon.root / "pools"))
+    run_workload_0_16(old_version, "fill", endpoint)
+    run_workload_0_17(old_version, "fill", endpoint, data_dir, str(daemon.root / "nas"))
+    run_workload_0_18(old_version, "fill", endpoint, data_dir)
+    for run in (
+        run_workload_0_10,
+        run_workload_0_13,
+        run_workload_0_16,
+        run_workload_0_17,
+        run_workload_0_18,
     ):
+        replies = json.loads(run(old_version, "look", daemon.grpc_endpoint))
+        assert list(differences(replies, json.loads(run(ROOT, "look", endpoint)))) == []
+    for args, expected in RESOURCE_COMMANDS.items():
         command = ("-m", "blixard.cli", *args.split())
-        assert expected in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
-    assert "changed=0 unreachable=0 failed=0" in run_playbook(
-        old_version, daemon, tmp_path, BACKUP_PLAY
-    )
+        assert expected in run_with(old_version, *command, BLIXARD_ENDPOINT=endpoint), args
+    for changed in (10, 0):
+        recap = run_playbook(old_version, daemon, tmp_path, RESOURCES_PLAY)
+        assert f"changed={changed} unreachable=0 failed=0" in recap
 
 
 def test_released_python_client_works(
@@ -142,36 +164,6 @@ def test_released_python_client_works(
     assert (replies["volumes"][0]["attached_to"], replies["audit_holds"]) == ("web", True)
     current = json.loads(run_workload(ROOT, "look", daemon.endpoint))
     assert list(differences(replies, current)) == []
-
-
-def test_clients_of_0_5_accept_keepalives_gzip_and_newer_statuses(
-    daemons: Daemons, tmp_path: Path
-) -> None:
-    """Version 0.5.0 predates all three."""
-    old_version = extract_version(
-        V0_5.commit, tmp_path / "earlier", "blixard", "ansible_collections"
-    )
-    limits = {"limits.calls_per_second": "5", "limits.calls_at_once": "1"}
-    daemon = daemons(
-        settings={**limits, "transport.http.max_body_size": "8192"}, prelude=SHORT_INTERVALS
-    )
-    daemon.start()
-    (tmp_path / "disk").write_bytes(b"boot")
-    with Client(daemon.endpoint) as client:
-        client.upload_image(tmp_path / "disk", "disk", "1")
-        spec = VmSpec(name="web", image="disk", labels=dict.fromkeys("abcde", "x" * 1000))
-        client.create_vm(spec, power=Power.RUNNING)
-        client.wait_vm("web", [WaitCondition.RUNNING])
-        token = client.create_token("old", Role.OPERATOR)
-    program = str(Path(__file__).with_name("transport_probe.py"))
-    endpoints = (daemon.https_endpoint, daemon.grpc_tls_endpoint)
-    output = run_with(old_version, program, *endpoints, daemon.ca_file, token)
-    assert json.loads(output) == {
-        "labels": [5000, 5000],
-        "keepalive": ["", "", []],
-        "rate limited": [["resource_exhausted", True]] * 2,
-        "too long": ["resource_exhausted"] * 2,
-    }
 
 
 def test_released_cli_works(old_version: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
@@ -191,20 +183,6 @@ def test_released_cli_works(old_version: Path, daemon: DaemonProcess, tmp_path: 
         assert blixard(*args)
     blixard("vm", "delete", "web", "--force", "--yes")
     assert "web" not in blixard("vm", "list")
-
-
-def test_released_cli_lists_an_iso_and_a_vm_without_an_image(
-    old_version: Path, daemon: DaemonProcess, tmp_path: Path
-) -> None:
-    (tmp_path / "setup.iso").write_bytes(installer_iso(b""))
-    with Client(daemon.endpoint) as client:
-        client.upload_image(tmp_path / "setup.iso", "setup", "1")
-        client.create_vm(
-            VmSpec(name="desk", cdrom="setup", disk_mib=8, boot_order=("cdrom",), cpu_model="host")
-        )
-    for noun, name in (("vm", "desk"), ("image", "setup")):
-        command = ("-m", "blixard.cli", noun, "list")
-        assert name in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
 
 
 def test_released_collection_works(

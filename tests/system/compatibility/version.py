@@ -42,7 +42,6 @@ V0_18 = Release("0.18.0", "bfc91bd36a2d652e05453f03d1671a848c2001d1")
 V0_19 = Release("0.19.0", "73b8a5c602b38ec24037d3e609bfbbb7412f9f13")
 RELEASES = (V0_5, V0_10, V0_13, V0_16, V0_17, V0_18, V0_19)
 LAST_RELEASE = RELEASES[-1]
-COMMIT = V0_5.commit
 ETCD_SNAPSHOT = "etcd.db"
 """The name of etcd's snapshot in an archive."""
 ROOT_MARK = "/THE-ROOT"
