@@ -1,7 +1,7 @@
-"""A request that uses no new field is encoded as in the last release.
+"""A request that uses no new field means the same to the last release.
 
-Operators upgrade the CLI first, and an older daemon rejects an unknown field. The encoding also
-identifies a retry that reaches a leader of another version.
+Operators upgrade the CLI first, and an older daemon rejects an unknown field. A client therefore
+omits each field that has its default, so both versions must have the same defaults.
 """
 
 from __future__ import annotations
@@ -13,22 +13,38 @@ import pytest
 
 from tests.support.programs.daemon import ROOT
 from tests.support.programs.released_versions import extract_version
-from tests.system.compatibility.version import RELEASES, run_with
+from tests.system.compatibility.test_data import differences
+from tests.system.compatibility.version import LAST_RELEASE, run_with
 
-PRINT_REQUESTS = """
-import json, msgspec
-from blixard.model.replicated.legacy_json import older_form
+PRINT_DEFAULTS = """
+import msgspec
 from blixard.schema.methods import METHODS
-types = {method.request.__name__: method.request for method in METHODS}
-print(json.dumps({name: older_form(msgspec.json.encode(types[name]())).decode() for name in types}))
+
+def structs(info):
+    if isinstance(info, msgspec.inspect.StructType):
+        yield info.cls
+    inner = [field.type for field in getattr(info, "fields", ())] + [*getattr(info, "types", ())]
+    inner += [getattr(info, name) for name in ("item_type", "value_type") if hasattr(info, name)]
+    for each in inner:
+        yield from structs(each)
+
+def defaults(cls):
+    return {
+        field.name: field.default_factory() if field.default is msgspec.NODEFAULT else field.default
+        for field in msgspec.structs.fields(cls)
+        if not field.required and field.default is not msgspec.UNSET
+    }
+
+types = {cls for method in METHODS for cls in structs(msgspec.inspect.type_info(method.request))}
+print(msgspec.json.encode({cls.__name__: defaults(cls) for cls in types}).decode())
 """
 
 
 @pytest.mark.slow
-def test_empty_requests_have_their_released_encoding(tmp_path: Path) -> None:
+def test_omitted_fields_have_their_released_defaults(tmp_path: Path) -> None:
     released, current = (
-        json.loads(run_with(program, "-c", PRINT_REQUESTS))
-        for program in (extract_version(RELEASES[-1].commit, tmp_path / "earlier"), ROOT)
+        json.loads(run_with(program, "-c", PRINT_DEFAULTS))
+        for program in (extract_version(LAST_RELEASE.commit, tmp_path / "earlier"), ROOT)
     )
-    assert len(released) > 150
-    assert {name: current[name] for name in released} == released
+    assert len(released) > 150 and "NicSpec" in released
+    assert list(differences(released, current)) == []

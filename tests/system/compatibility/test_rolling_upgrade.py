@@ -18,7 +18,6 @@ from blixard.schema.methods import BY_KEY
 from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.state_checks import FREQUENT_CHECKS, assert_equal_states
 from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
-from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import is_unavailable, wait_until
 from tests.system.compatibility.cluster_0_13 import (
     ANY_PORTS,
@@ -28,7 +27,7 @@ from tests.system.compatibility.cluster_0_13 import (
     populated_cluster,
 )
 from tests.system.compatibility.test_data import differences
-from tests.system.compatibility.version import LAST_RELEASE, run_workload_0_13
+from tests.system.compatibility.version import LAST_RELEASE, extract_daemon, run_workload_0_13
 from tests.system.compatibility.work_0_13 import HA_VMS, are_protected
 
 pytestmark = pytest.mark.slow
@@ -105,7 +104,7 @@ def retry_across_versions(cluster: Cluster, image: Path) -> None:
 
 
 async def test_retry_gets_its_stored_result_from_a_leader_of_either_version(tmp_path: Path) -> None:
-    old_version = extract_version(LAST_RELEASE.commit, tmp_path / "earlier")
+    old_version = extract_daemon(LAST_RELEASE, tmp_path / "earlier")
     (tmp_path / "base.raw").write_bytes(b"boot" * 2**14)
     with scratch_directory() as root:
         async with Cluster(root, size=2, program=old_version, settings=ANY_PORTS) as cluster:
@@ -166,7 +165,7 @@ def upgrade_and_fail_over(old_version: Path, root: Path, cluster: Cluster) -> No
 
 @pytest.mark.long
 async def test_guests_keep_running_and_fail_over_after_a_rolling_upgrade(tmp_path: Path) -> None:
-    old_version = extract_version(LAST_RELEASE.commit, tmp_path / "earlier")
+    old_version = extract_daemon(LAST_RELEASE, tmp_path / "earlier")
     with scratch_directory() as root:
         async with populated_cluster(old_version, root, {}) as cluster:
             await asyncio.to_thread(upgrade_and_fail_over, old_version, root, cluster)

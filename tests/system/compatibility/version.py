@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from tests.support.clusters.etcd import Etcd
 from tests.support.programs.daemon import AFTER_IMPORTS
+from tests.support.programs.released_versions import extract_version
 
 
 class Release(NamedTuple):
@@ -93,6 +94,13 @@ def run_with(program: Path, *command: str, **environment: str) -> str:
     output = result.stdout + result.stderr
     assert result.returncode == 0, f"{command} ended with {result.returncode}:\n{output}"
     return result.stdout
+
+
+def extract_daemon(release: Release, directory: Path) -> Path:
+    """Extract a release and cache its daemon's bytecode, so that no start compiles it again."""
+    program = extract_version(release.commit, directory)
+    run_with(program, "-c", "import blixard.daemon.main, blixard.daemon.wiring")
+    return program
 
 
 def run_workload(program: Path, *command: str) -> str:
