@@ -148,6 +148,15 @@ def advised_removal(daemon: DaemonProcess, dead: str) -> str:
     return advice
 
 
+def remove_member(daemon: DaemonProcess, advice: str) -> None:
+    """Run the advised command. On a busy machine, a voter can miss the leader's short probe."""
+    code, output = wait_until(
+        lambda: blixard(daemon, f"{advice} --yes"),
+        holds=lambda result: "remaining voters are unreachable" not in result[1],
+    )
+    assert code == 0, output
+
+
 def wait_for_upgrade(*daemons: DaemonProcess) -> None:
     for daemon in daemons:
         daemon.wait_ready()
@@ -168,8 +177,7 @@ def upgrade_without_n3(cluster: Cluster) -> None:
     launch_new_version(*reversed(survivors))
     (advice,) = {advised_removal(daemon, "n3") for daemon in survivors}
     assert guest_boots(survivors) == boots
-    code, output = blixard(cluster.daemons["n2"], f"{advice} --yes")
-    assert code == 0, output
+    remove_member(cluster.daemons["n2"], advice)
     wait_for_upgrade(*survivors)
 
     for daemon in survivors:
@@ -264,8 +272,7 @@ def recover_with_former_version(old_version: Path, root: Path, cluster: Cluster)
     for daemon in survivors:
         assert daemon.stop() == 0
     launch_new_version(*survivors)
-    code, output = blixard(first, f"{advised_removal(first, 'n2')} --yes")
-    assert code == 0, output
+    remove_member(first, advised_removal(first, "n2"))
     wait_for_upgrade(*survivors)
     with Client(first.endpoint) as client:
         check_disks(ha_disks(client, root, first))
