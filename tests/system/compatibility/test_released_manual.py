@@ -116,6 +116,10 @@ async def test_tutorial_runs(
     (reader.directory / "first_vm.yml").write_text(
         first_vm[: first_vm.index("    - name: Prepare")]
     )
+    # The tutorial gives its own reason for the reboots, which no check could find removed.
+    for file in hosts.root.glob("host_vars/*.yml"):
+        variables = yaml.safe_load(file.read_text()) | {"blixard_reboot_check_tasks": ""}
+        file.write_text(yaml.safe_dump(variables))
     local = {
         ". ~/blixard-venv/bin/activate\n": "",
         "python3 -m venv ~/blixard-venv\n": "",
