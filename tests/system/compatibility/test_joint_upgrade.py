@@ -298,6 +298,8 @@ def restore_state_backup(cluster: Cluster, backup: Path) -> None:
         assert daemon.stop() == 0
         shutil.rmtree(daemon.data_dir / "raft")
 
+    # The test's network relays only for daemons, and not for the command that rejoins a host.
+    first.settings["cluster.advertise_address"] = first.settings["cluster.bind_address"]
     run_recovery(first, "--restore", str(backup), "--yes")
     launch_new_version(first)
     wait_for_upgrade(first)
@@ -314,7 +316,7 @@ def restore_state_backup(cluster: Cluster, backup: Path) -> None:
             del replies["tokens"]  # A restore revokes all tokens.
         assert list(differences(before, after)) == []
         wait_until(lambda: not client.recovery_plan().is_catching_up, "the catch-up")
-        code, output = blixard(first, "cluster recovery resume --yes")
+        code, output = blixard(first, "cluster recovery resume")
         assert code == 0, output
         client.start_vm("off")
         client.wait_vm("off", [WaitCondition.RUNNING], timeout_seconds=600.0)
