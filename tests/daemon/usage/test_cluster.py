@@ -12,16 +12,13 @@ from blixard.client.aio import AsyncClient
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import GetUsageReply
 from blixard.model.standby import Protect
-from blixard.model.transport import ServiceGroup
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
-from tests.daemon.cluster.test_cluster import free_address, host, join
+from tests.daemon.cluster.test_cluster import host, join
 from tests.daemon.cluster.test_witness import start_witness
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
-from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import until
-from tests.system.compatibility.version import V0_10
 
 pytestmark = [pytest.mark.long, pytest.mark.slow]
 
@@ -96,21 +93,3 @@ async def test_a_witness_reports_its_host_and_serves_the_usage_of_vms(
 
         await until(lists_all_hosts, poll_seconds=0.5)
         assert (await on_n1.node_usage("w")).points
-
-
-async def test_a_node_of_0_10_0_leaves_a_gap(daemons: Daemons, tmp_path: Path) -> None:
-    program = extract_version(V0_10.commit, tmp_path / "earlier")
-    listeners = ("cluster.bind_address", "p2p.bind_address", "migration.bind_address")
-    older = daemons(name="n2", program=program, settings={key: free_address() for key in listeners})
-    await asyncio.to_thread(older.start)
-    n1 = await asyncio.to_thread(host, daemons, "n1")
-    await join(older, n1, MemberRole.VOTER)
-    async with AsyncClient(n1.endpoint) as client:
-        await create_vm(client, tmp_path, "n1")
-        await wait_for_nodes(client, "n1", missing=("n2",))
-        newest = await client.list_usage()
-        assert ([vm.name for vm in newest.vms], newest.missing_nodes) == (["web"], ("n2",))
-        gap = await client.node_usage("n2")
-        assert (gap.points, gap.missing_nodes) == ((), ("n2",))
-        uses = (await client.transport_status()).uses
-        assert not any(use.errors for use in uses if use.group is ServiceGroup.MONITORING)

@@ -17,7 +17,7 @@ from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.clusters.etcd import Etcd
-from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.programs.daemon import AFTER_IMPORTS, ROOT, DaemonProcess
 from tests.support.waiting import wait_until
 from tests.system.compatibility import timeless, work_0_17
 from tests.system.compatibility.version import (
@@ -37,6 +37,17 @@ from tests.system.compatibility.version import (
     run_workload,
 )
 from tests.system.compatibility.work import USER_DATA
+
+ABSENT_MEMBERS_ARE_UPGRADED = """
+from blixard.state import feature_levels as levels
+def node_level(state, name, reported=levels.node_level):
+    return reported(state, name) if name == "n1" else levels.c.FEATURE_LEVEL
+levels.node_level = node_level
+"""
+"""A daemon's prelude that stands in for the joint upgrade of the members that an archive lacks.
+
+The daemon would otherwise wait for their removal, which deletes records that the tests compare.
+"""
 
 
 def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
@@ -82,6 +93,8 @@ def unpack_release_data(
         daemon.settings |= work_0_17.SETTINGS
     if release.is_at_least(V0_18):
         daemon.prelude += timeless.KEEP_TRASH
+    if not release.is_at_least(V0_19):
+        daemon.prelude = (daemon.prelude or AFTER_IMPORTS) + ABSENT_MEMBERS_ARE_UPGRADED
     return daemon
 
 
