@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from tests.support.clusters.etcd import Etcd
 from tests.support.programs.daemon import AFTER_IMPORTS
+from tests.support.programs.released_versions import extract_version
 
 
 class Release(NamedTuple):
@@ -42,7 +43,6 @@ V0_18 = Release("0.18.0", "bfc91bd36a2d652e05453f03d1671a848c2001d1")
 V0_19 = Release("0.19.0", "73b8a5c602b38ec24037d3e609bfbbb7412f9f13")
 RELEASES = (V0_5, V0_10, V0_13, V0_16, V0_17, V0_18, V0_19)
 LAST_RELEASE = RELEASES[-1]
-COMMIT = V0_5.commit
 ETCD_SNAPSHOT = "etcd.db"
 """The name of etcd's snapshot in an archive."""
 ROOT_MARK = "/THE-ROOT"
@@ -94,6 +94,13 @@ def run_with(program: Path, *command: str, **environment: str) -> str:
     output = result.stdout + result.stderr
     assert result.returncode == 0, f"{command} ended with {result.returncode}:\n{output}"
     return result.stdout
+
+
+def extract_daemon(release: Release, directory: Path) -> Path:
+    """Extract a release and cache its daemon's bytecode, so that no start compiles it again."""
+    program = extract_version(release.commit, directory)
+    run_with(program, "-c", "import blixard.daemon.main, blixard.daemon.wiring")
+    return program
 
 
 def run_workload(program: Path, *command: str) -> str:
