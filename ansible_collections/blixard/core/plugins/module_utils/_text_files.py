@@ -27,52 +27,35 @@ _LOOKALIKES = (
     (INVISIBLE, "an invisible character: delete it"),
     (DASHES, "a typographic dash: replace it with a plain hyphen"),
 )
-# UTF-32 is tested first, because its little-endian byte order mark begins with the same bytes as
-# the mark of UTF-16. Without a mark, the zero bytes in the first characters identify the encoding
-# (RFC 4627, 3); UTF-8 text has no zero bytes.
-_ENCODINGS = (
-    ("utf-32-le", codecs.BOM_UTF32_LE, rb"[^\0]\0\0\0"),
-    ("utf-32-be", codecs.BOM_UTF32_BE, rb"\0\0\0[^\0]"),
-    ("utf-16-le", codecs.BOM_UTF16_LE, rb"[^\0]\0[^\0]\0"),
-    ("utf-16-be", codecs.BOM_UTF16_BE, rb"\0[^\0]\0[^\0]"),
-)
-_NON_TEXT_SIGNATURES = (
-    (b"\x1f\x8b", "compressed with gzip: unpack it"),
-    (b"PK\x03\x04", "a zip archive or an office document: save it as plain text"),
-    (b"%PDF-", "a PDF document: save it as plain text"),
-    (b"{\\rtf", "rich text (RTF): save it as plain text"),
-)
+_UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _LINE_END = re.compile(r"\r\n?")
 
 
 class NotText(ValueError):
     """The data is not text; `line` locates the problem. The message never quotes the data."""
 
-    def __init__(self, line: int, problem: str) -> None:
-        super().__init__(f"line {line}: {problem}")
+    problem = "not UTF-8 text: save it as UTF-8"
+
+    def __init__(self, line: int) -> None:
+        super().__init__(f"line {line}: {self.problem}")
         self.line = line
-        self.problem = problem
 
 
 def decode(data: bytes) -> str:
-    """Decode UTF-8, UTF-16 or UTF-32, and strip the byte order mark. Line endings are kept.
+    """Decode UTF-8, or UTF-16 with a byte order mark, and strip the mark. Line endings are kept.
 
-    :raises NotText: for other data, including legacy encodings, which cannot be told apart.
+    :raises NotText: for any other data.
     """
-    for beginning, problem in _NON_TEXT_SIGNATURES:
-        if data.startswith(beginning):
-            raise NotText(1, problem)
-    known = (
-        name for name, mark, zeros in _ENCODINGS if data.startswith(mark) or re.match(zeros, data)
-    )
-    encoding = next(known, "utf-8")
+    encoding = "utf-16" if data.startswith(_UTF16_MARKS) else "utf-8"
     try:
-        return unmarked(data.decode(encoding))
+        text = data.decode(encoding)
     except UnicodeDecodeError as error:
         before = data[: error.start].decode(encoding)
-        name = "-".join(encoding.upper().split("-")[:2])
-        line = place(before, len(before))[0]
-        raise NotText(line, f"not {name} text: save it as UTF-8") from None
+        raise NotText(place(before, len(before))[0]) from None
+    # UTF-32, and UTF-16 without a mark, can decode without an error, but with NUL characters.
+    if "\0" in text:
+        raise NotText(place(text, text.index("\0"))[0])
+    return unmarked(text)
 
 
 def unmarked(text: str) -> str:
