@@ -59,7 +59,7 @@ class GrpcServer:
         published = PublishedSocket(path, group=group)
         await asyncio.to_thread(published.claim)
         address = f"unix:{quote(str(published.staging))}"
-        server = self._new_server(lambda _: Origin(self._dispatcher.unix_principal(None)))
+        server = self._new_server(self._unix_origin)
         try:
             bind_port(path, lambda: server.add_insecure_port(address))
             await server.start()
@@ -100,6 +100,12 @@ class GrpcServer:
         for published in self._published:
             await asyncio.to_thread(published.release)
         self._servers, self._health_services, self._published = [], [], []
+
+    def _unix_origin(self, context: Any) -> Origin:
+        authorization = dict(context.invocation_metadata()).get("authorization")
+        if authorization is None:
+            return Origin(self._dispatcher.unix_principal(None))
+        return Origin(authenticate(self._dispatcher, authorization))
 
     def _origin(self, context: Any) -> Origin:
         metadata, address = context.invocation_metadata(), _host_of(context.peer())

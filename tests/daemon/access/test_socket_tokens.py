@@ -33,4 +33,5 @@ def test_a_call_has_only_the_rights_of_its_token(daemon: DaemonProcess) -> None:
         for number, endpoint in enumerate((daemon.endpoint, daemon.grpc_endpoint)):
             with Client(endpoint, token=operator) as client:
                 client.create_volume(f"new{number}", 1)
-        assert str(admin.audit_events(principal="token:ci")).count("volume/new") >= 2
+        audited = {event.resource for event in admin.audit_events(principal="token:ci")}
+        assert audited == {"volume/new0", "volume/new1"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -356,7 +357,7 @@ async def test_another_tenants_image_must_be_named_with_its_tenant(node: InProce
         request = r.RebuildVmRequest(name="old", image=image, dry_run=True)
         return node.call("VmService/RebuildVm", request)
 
-    uses = (
+    uses: tuple[Callable[[str], Any], ...] = (
         lambda image: node.apply("root", image=image),
         lambda image: node.apply("disc", image="tiny", cdrom=image),
         lambda image: node.apply("old", drivers=image),
