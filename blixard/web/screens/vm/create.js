@@ -41,7 +41,7 @@ import {
 // The minimum for Windows 11. A disk occupies only the space that the guest has written.
 const INSTALLATION_DISK_MIB = 64 * 1024;
 
-/** @typedef {{draft: Draft, set: (changes: Draft) => void, images: Schema<"Image">[]}} SourceProps */
+/** @typedef {{draft: Draft, set: (changes: Draft) => void, images: Schema<"Image">[], owner: string}} SourceProps */
 
 /**
  * Returns the sizes for empty fields. The dry run also has them, but begins only when the VM has a name.
@@ -53,12 +53,15 @@ function defaultSizes(draft, images) {
   const disk_mib = image && Math.ceil(image.virtual_size_bytes / 2 ** 20);
   // Windows has larger defaults, which only the dry run reports.
   if (draft.os?.startsWith("windows")) return { disk_mib };
-  return { vcpus: VM_FIELDS.vcpus.default, memory_mib: VM_FIELDS.memory_mib.default, disk_mib };
+  const minimum = Number(image?.metadata["blixard.min-memory-mib"]) || 0;
+  const memory_mib = Math.max(Number(VM_FIELDS.memory_mib.default), minimum);
+  return { vcpus: VM_FIELDS.vcpus.default, memory_mib, disk_mib };
 }
 
 /** @param {SourceProps} props */
-function ImageFields({ draft, set, images }) {
-  const references = imageReferences(images.filter(({ is_iso }) => !is_iso));
+function ImageFields({ draft, set, images, owner }) {
+  const disks = images.filter(({ is_iso }) => !is_iso);
+  const references = imageReferences(disks, owner);
   return html`
     <div class="form-row">
       <${SelectField} label="Image" required options=${[{ value: "", label: "Choose an image" }, ...references]} ...${bind({ draft, set }, "image")} />
@@ -128,7 +131,7 @@ function CreateForm({ images, image, installs }) {
             <${TextField} label="Name" required autofocus error=${!change.busy && taken} ...${bind({ draft, set }, "name", "")} />
             <${TenantField} value=${tenant} onChange=${setTenant} />
           </div>
-          <${installs ? InstallationFields : ImageFields} draft=${draft} set=${set} images=${images} />
+          <${installs ? InstallationFields : ImageFields} draft=${draft} set=${set} images=${images} owner=${tenant || tenants[0] || "default"} />
         </div>
       <//>
       <${ResourcesSection} ...${props} />

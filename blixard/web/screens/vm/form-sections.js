@@ -98,9 +98,15 @@ export function plainRows(props, ...groups) {
   });
 }
 
-/** @param {Schema<"Image">[]} images */
-export function imageReferences(images) {
-  return images.map(({ name, version }) => `${name}:${version}`);
+/**
+ * @param {Schema<"Image">[]} images
+ * @param {string} [owner] The VM's tenant. The images of other tenants are then named with their tenant.
+ */
+export function imageReferences(images, owner) {
+  return images.map(({ name, version, tenant }) => {
+    const isForeign = owner && tenant !== owner && tenant !== "shared";
+    return `${isForeign ? `${tenant}/` : ""}${name}:${version}`;
+  });
 }
 
 /** @param {SectionProps} props */
