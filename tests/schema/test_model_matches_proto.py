@@ -19,7 +19,6 @@ from blixard.model import (
     device,
     forward,
     governing,
-    governing_requests,
     image,
     operation,
     platform,
@@ -33,6 +32,7 @@ from blixard.model.drill import DrillSchedule
 from blixard.model.errors import BlixardError, Code
 from blixard.model.offsite import OffsiteResult, OffsiteRun
 from blixard.model.pool import PoolNode
+from blixard.model.requests import policies
 from blixard.model.schedule import Retention, ScheduledVm
 from blixard.model.security_group import SecurityRule
 from blixard.model.standby import Standby
@@ -49,7 +49,7 @@ VALUES = sorted(
             backup_coverage,
             device,
             forward,
-            *(cluster, governing, governing_requests, image, operation, platform, requests, vm),
+            *(cluster, governing, policies, image, operation, platform, requests, vm),
         )
         for item in vars(module).values()
         if isinstance(item, type)

@@ -180,7 +180,7 @@ def test_this_file_covers_every_child_program() -> None:
         if '\nif __name__ == "__main__":' in path.read_text()
     }
     assert programs - {"cli", "config/reference", "daemon/ha/guard_main"} == {
-        *("backups/browser", "backups/store_io", "dataplane/tunnel", "tunnels"),
+        *("backups/browser", "backups/store_io", "dataplane/tunnel"),
         *("hypervisor/ceph/read_process", "hypervisor/host/lock_process"),
         "hypervisor/host/send_queue_process",  # The daemon only logs a failure of this program.
         *("images/mover", "images/unpacker"),
