@@ -49,3 +49,6 @@ async def test_a_new_copy_or_store_needs_encryption_or_the_choice(site: InProces
     assert await set_copy("open", "plain", rate_mib=5)
     with pytest.raises(BlixardError, match="has no key for other and open"):
         await set_copy("open", "other")
+    exported = await site.call("ClusterService/ExportPlaybook", r.ExportPlaybookRequest())
+    locked, _, unencrypted = exported.playbook.partition("Off-site copy open")
+    assert "allow_unencrypted: true" in unencrypted and "allow_unencrypted" not in locked

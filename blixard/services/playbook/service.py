@@ -43,9 +43,13 @@ async def export_playbook(
         section for section in Section if any(_denial(ctx, key) for key in _READ_METHODS[section])
     }
     state, caller_tenants = ctx.node_ctx.state, ctx.call.principal.tenants
+    stores = ctx.node_ctx.backups
+    unencrypted_buckets = {name for name in stores.buckets if name not in stores.keys}
 
     def export() -> r.ExportPlaybookReply:
-        play = build_play(state, select(state, request, caller_tenants, denied))
+        play = build_play(
+            state, select(state, request, caller_tenants, denied), unencrypted_buckets
+        )
         return r.ExportPlaybookReply(
             playbook=render(play), variables=play.variables, warnings=tuple(play.warnings)
         )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from blixard.model.errors import BlixardError
 from blixard.model.notification import TargetType, WebhookFormat
@@ -27,9 +27,11 @@ from blixard.state.cluster import ClusterState
 from blixard.state.placement.capacity import capacity_blocker
 
 
-def build_play(state: ClusterState, selection: Selection) -> Play:
+def build_play(
+    state: ClusterState, selection: Selection, unencrypted_buckets: Collection[str]
+) -> Play:
     """Return the play that declares the selected resources."""
-    return _PlayBuilder(state, selection).build()
+    return _PlayBuilder(state, selection).build(unencrypted_buckets)
 
 
 class _PlayBuilder:
@@ -43,7 +45,7 @@ class _PlayBuilder:
         self._placement = plan_placement(state, selection.vms)
         self._pool_quotas: list[Options] = []
 
-    def build(self) -> Play:
+    def build(self, unencrypted_buckets: Collection[str]) -> Play:
         if Section.SETTINGS in self._selection.names:
             self._add_settings()
         self._add_infrastructure()
@@ -62,6 +64,8 @@ class _PlayBuilder:
             self._add_notification_target(self._state.notifications.targets[name])
         for name in self._names(Section.OFFSITE_COPIES):
             options = spec_options(self._state.offsite_copies[name].spec)
+            if name in unencrypted_buckets:
+                options["allow_unencrypted"] = True
             self._add(f"Off-site copy {name}", "offsite_copy", options)
         self._add_restrictions()
         self._play.tasks[:0] = self._variables.first_tasks()
