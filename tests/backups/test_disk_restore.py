@@ -82,7 +82,7 @@ async def test_refusals_and_failures_leave_nothing(node: InProcessNode) -> None:
 
 
 async def test_the_volume_belongs_to_the_backups_tenant(node: InProcessNode) -> None:
-    await node.apply("theirs", image="default/tiny:1", tenant="acme")
+    await node.apply("theirs", image="tiny:1", tenant="acme")
     await back_up(node, "theirs")
     assert (await expect_error(restore_disk(node, "theirs", **OTHER))).code is Code.NOT_FOUND
     denied = await expect_error(restore_disk(node, "theirs", tenant="other", **ACME))

@@ -56,7 +56,7 @@ async def test_which_backups_count(node: InProcessNode, other: InProcessNode) ->
     await other.upload(b"other" * 300)
     await other.apply(image="tiny")
     await back_up(other)
-    await node.apply("theirs", image="default/tiny:1", tenant="acme")
+    await node.apply("theirs", image="tiny:1", tenant="acme")
     await back_up(node, "theirs")
     await back_up(node)
     await node.apply(state=DesiredState.ABSENT, force=True)

@@ -29,11 +29,11 @@ from tests.support.vm.backups import (
 
 
 async def test_a_reused_name_selects_the_backup_of_the_given_tenant(node: InProcessNode) -> None:
-    await node.apply("shop", image="default/tiny:1", tenant="red")
+    await node.apply("shop", image="tiny:1", tenant="red")
     red = await back_up(node, "shop")
     await node.apply("shop", state=DesiredState.ABSENT)
     await node.wait("shop", WaitCondition.ABSENT)
-    await node.apply("shop", image="default/tiny:1", tenant="blue")
+    await node.apply("shop", image="tiny:1", tenant="blue")
     blue = await back_up(node, "shop")
 
     assert (await list_backups(node, "shop", tenant="red")).best_backup == red.id
@@ -175,7 +175,7 @@ async def test_a_failed_drill_is_a_problem_of_the_vm_only_with_its_backup(
 async def test_a_new_team_is_warned_about_the_backups_of_an_earlier_team(
     node: InProcessNode,
 ) -> None:
-    await node.apply("shop", image="default/tiny:1", tenant="ops")
+    await node.apply("shop", image="tiny:1", tenant="ops")
     await back_up(node, "shop")
     await node.apply("shop", state=DesiredState.ABSENT)
     await node.wait("shop", WaitCondition.ABSENT)

@@ -13,7 +13,7 @@ from blixard.model.pool import describe_pool, stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
-from blixard.model.tenant import SHARED
+from blixard.model.tenant import DEFAULT, SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import DeletionProtection, VolumeRecord
 from blixard.scheduler.vm.ha_checks import check_volume_move
@@ -419,12 +419,13 @@ def check_image_tenant(image: ImageRecord, reference: str, field: str, tenant: s
     """Refuse another tenant's image, unless the reference names that tenant or the content.
 
     Image names are unique in the cluster, and any tenant can take a free name. A name alone
-    therefore does not say whose system gets the VM's user-data and network.
+    therefore does not say whose system gets the VM's user-data and network. The tenant `default`
+    is the operator's own, and has every image that an administrator imports without a tenant.
 
     :raises BlixardError: FAILED_PRECONDITION.
     """
     is_explicit = reference.startswith("sha256:") or validate.image_tenant(reference)
-    if tenant and not is_explicit and image.owner not in {tenant, SHARED}:
+    if tenant and not is_explicit and image.owner not in {tenant, SHARED, DEFAULT}:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"image {image.key} belongs to tenant {image.owner}, and the VM to tenant {tenant}: "

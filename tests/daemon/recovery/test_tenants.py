@@ -49,7 +49,7 @@ async def add_team(cluster: OperatedCluster) -> None:
         f"network create back --subnet 10.20.0.0/24 {TEAM}",
         f"security-group create open {TEAM}",
         f"device-class create dongle --bus usb --id 0529:0001 {TEAM} --tenant lab",
-        f"vm create gone --image default/tiny:1 --node node1 {small}",
+        f"vm create gone --image tiny:1 --node node1 {small}",
         "vm delete gone --force",
         f"vm create shop --image own:1 --node node2 --volume data,size=1MiB {small}",
         f"vm backup schedule set nightly --vm shop --every 1d --keep-last 1 --pause {TEAM}",
@@ -106,7 +106,7 @@ async def test_records_have_their_declared_fates(cluster: OperatedCluster) -> No
     assert await tables_naming(cluster, "indigo") == moved
 
     await cluster.run("vm rename shop store")
-    await cluster.run("vm create shop --image default/tiny:1 --memory 64MiB --tenant lab")
+    await cluster.run("vm create shop --image tiny:1 --memory 64MiB --tenant lab")
     assert await tables_naming(cluster, cluster.vm("shop").uuid) == {"vms"}
     assert declared(AtReuse.SAME_TENANT) == {"schedules", BACKUPS}
     assert not cluster.state.schedules["nightly"].covers(cluster.vm("shop"))

@@ -73,7 +73,7 @@ async def test_pool_is_imported_into_a_new_cluster(cluster: OperatedCluster, opt
     assert "warning" not in await create_pool(cluster, options)
     (cluster.root / "user-data").write_text("#cloud-config\n")
     data = await add_pooled_vm(
-        cluster, "db", f"--tenant red --image default/tiny:1 --user-data {cluster.root}/user-data"
+        cluster, "db", f"--tenant red --image tiny:1 --user-data {cluster.root}/user-data"
     )
     await cluster.run("volume create spare --size 1MiB --pool fast")
     former, old_root = cluster.vm("db"), pool_layout(cluster).vms.parent

@@ -204,7 +204,7 @@ async def test_delegation_works_through_any_node(node: InProcessNode, tmp_path: 
     """A forwarded call carries the delegation and its expiry to the node that handles it."""
     lead = await create_token(node, "lead", tenants=("acme",), delegated=True, ttl_seconds=DAY)
     lab = await create_token(node, "lab-ci", tenants=("lab",))
-    await node.apply("ours", image="default/tiny:1", tenant="acme")
+    await node.apply("ours", image="tiny:1", tenant="acme")
     async with pair(node, tmp_path / "n2") as both:
         text, stored = tokens.mint(secrets.token_bytes)
         request = r.CreateTokenRequest(
@@ -251,8 +251,8 @@ async def test_delegated_token_reads_only_the_audit_events_of_its_tenant(
 ) -> None:
     auditor = await create_token(node, "aud", role=Role.AUDITOR, tenants=("acme",), delegated=True)
     lab = await create_token(node, "lab-ci", role=Role.OPERATOR, tenants=("lab",))
-    await node.apply("ours", image="default/tiny:1", tenant="acme")
-    await node.apply("theirs", image="default/tiny:1", tenant="lab")
+    await node.apply("ours", image="tiny:1", tenant="acme")
+    await node.apply("theirs", image="tiny:1", tenant="lab")
     await node.apply("theirs", new_tenant="acme")
     await node.apply("theirs", new_tenant="lab")
     delete = r.DeleteVmRequest(name="ours", force=True)
@@ -282,7 +282,7 @@ async def test_denied_reads_are_audited_and_repeats_are_aggregated(
 ) -> None:
     root = node.pipeline.unix_principal(0)
     lab = await create_token(node, "lab-ci", role=Role.VIEWER, tenants=("lab",))
-    await node.apply("ours", image="default/tiny:1", tenant="acme")
+    await node.apply("ours", image="tiny:1", tenant="acme")
     for _ in range(50):
         read_request = call_as(
             node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="ours"), lab
@@ -307,7 +307,7 @@ async def test_denied_reads_are_audited_and_repeats_are_aggregated(
 
 async def test_reads_within_the_own_tenant_are_not_audited_as_denied(node: InProcessNode) -> None:
     lab = await create_token(node, "lab-ci", role=Role.OPERATOR, tenants=("lab",))
-    await node.apply("a", image="default/tiny:1", tenant="lab")
+    await node.apply("a", image="tiny:1", tenant="lab")
     await call_as(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="a"), lab)
     await call_as(node, "VmService/ListVms", r.ListVmsRequest(tenant="lab"), lab)
     assert await events(node, node.pipeline.unix_principal(0), result="refused") == []

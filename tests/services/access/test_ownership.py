@@ -61,7 +61,7 @@ def test_every_change_with_a_tenant_is_covered() -> None:
 
 
 async def test_only_the_owner_changes_and_deletes(node: InProcessNode) -> None:
-    await node.apply("a", image="default/tiny:1", tenant="shop")
+    await node.apply("a", image="tiny:1", tenant="shop")
     await node.upload(b"a" * 512, name="a", tenant="shop")
     await send(node, r.CreateVolumeRequest(name="data", size_mib=1), "shop")
     await send(node, r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="a")), "shop")

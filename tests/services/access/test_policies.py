@@ -160,7 +160,7 @@ async def test_creating_a_vm_is_authorized_against_its_image(node: InProcessNode
 
 
 async def test_clone_is_authorized_with_the_tenant_that_it_gets(node: InProcessNode) -> None:
-    create = r.CreateVmRequest(spec=VmSpec(name="theirs", image="default/tiny:1"), tenant="acme")
+    create = r.CreateVmRequest(spec=VmSpec(name="theirs", image="tiny:1"), tenant="acme")
     await node.call("VmService/CreateVm", create)
     await node.wait("theirs", WaitCondition.DEFINED)
     forbid = (

@@ -56,7 +56,7 @@ async def store_and_vm(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 async def create_vm(node: InProcessNode, name: str, **overrides: Any) -> None:
-    await node.apply(name, image="default/tiny:1", memory_mib=64, **overrides)
+    await node.apply(name, image="tiny:1", memory_mib=64, **overrides)
     await node.wait(name, WaitCondition.DEFINED)
 
 

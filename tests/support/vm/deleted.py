@@ -25,6 +25,6 @@ async def create_deleted_vms(node: InProcessNode, *names: str, **fields: Any) ->
     """Create and delete VMs of the image `tiny`, one after the other."""
     vms = []
     for name in names:
-        await node.apply(name, image="default/tiny:1", **fields)
+        await node.apply(name, image="tiny:1", **fields)
         vms.append(await delete_and_retain(node, name))
     return vms

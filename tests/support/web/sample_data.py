@@ -101,8 +101,7 @@ def fill(client: Client, directory: Path) -> None:
     client.set_device_class(GPU)
     client.set_policy("no-exec-in-acme", _POLICY)
     for spec, node, power, tenant in _VMS:
-        named = replace(spec, image=f"default/{spec.image}")
-        client.create_vm(named, power=power, tenant=tenant, on_node=node)
+        client.create_vm(spec, power=power, tenant=tenant, on_node=node)
     for spec, _, power, _ in _VMS:
         running = power is Power.RUNNING
         client.wait_vm(spec.name, [WaitCondition.RUNNING if running else WaitCondition.STOPPED])

@@ -40,9 +40,7 @@ def _poll(holds: Callable[[], object]) -> None:
 
 
 def _create_vm(client: Client, name: str, tenant: str = "", **options: Any) -> str:
-    # Of the references to another tenant's image, only the hash works in every version.
-    image = f"sha256:{client.image('base').sha256}" if tenant else "base:1"
-    spec = VmSpec(name=name, image=image, memory_mib=64, disk_mib=16, **options)
+    spec = VmSpec(name=name, image="base:1", memory_mib=64, disk_mib=16, **options)
     vm = client.create_vm(spec, power=Power.STOPPED, on_node="n1", tenant=tenant)
     client.wait_vm(name, [WaitCondition.STOPPED], timeout_seconds=600.0)
     return vm.uuid
