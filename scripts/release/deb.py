@@ -31,6 +31,7 @@ def build(
     with tempfile.TemporaryDirectory(prefix="blixard-deb-") as temporary:
         source = Path(temporary, "blixard")
         shutil.copytree(_DEBIAN, source / "debian")
+        (source / "debian/blixard.preinst").write_text(preinst())
         shutil.copytree(ROOT / "packaging", source / "packaging")
         shutil.copytree(ROOT / "docs/man", source / "man")
         shutil.copy(ROOT / "CHANGELOG.md", source / "NEWS.md")
@@ -50,6 +51,12 @@ def build(
         )
         (package,) = source.parent.glob("*.deb")
         shutil.move(package, directory)
+
+
+def preinst() -> str:
+    """Return the preinst with the node role's survey. It runs before the package is unpacked."""
+    survey = (COLLECTION / "roles/node/files/upgrade_survey.py").read_text()
+    return (_DEBIAN / "blixard.preinst").read_text().replace("#UPGRADE_SURVEY#\n", survey)
 
 
 def debian_version(version: Version) -> str:

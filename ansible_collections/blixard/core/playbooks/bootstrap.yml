@@ -6,6 +6,16 @@
 # Nothing is built on the controller. The playbook runs on the inventory group blixard, and on the
 # optional group blixard_relay. To list the variables:
 #   ansible-doc -t role blixard.core.node blixard.core.cluster blixard.core.relay blixard.core.host_network
+- name: Check the feature level of an existing cluster
+  hosts: blixard
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Check that the cluster is new enough for this version
+      ansible.builtin.include_role:
+        name: blixard.core.node
+        tasks_from: level_check.yml
+
 - name: Configure the hosts' networks
   ansible.builtin.import_playbook: host_network.yml
 

@@ -3,6 +3,7 @@
 blixard_deb: ""
 blixard_wheelhouse: ""
 blixard_index_url: ""
+blixard_joint_upgrade: false
 blixard_settings: {}
 blixard_consensus: raft
 blixard_cluster_addresses: []

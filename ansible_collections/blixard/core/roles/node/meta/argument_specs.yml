@@ -38,6 +38,14 @@ argument_specs:
           set one.
         type: str
         default: ""
+      blixard_joint_upgrade:
+        description:
+          - Let the playbook C(blixard.core.rolling_upgrade) upgrade a cluster from before 0.19.0, which is otherwise
+            refused. The playbook disarms high availability, stops all daemons, and starts them with the new version.
+          - Guests keep running, but the API and high availability pause.
+          - The variable has no effect in other playbooks, or on a cluster that can be upgraded one host at a time.
+        type: bool
+        default: false
       blixard_settings:
         description:
           - Content of C(/etc/blixard/blixard.toml), with one dictionary per TOML table.

@@ -15,6 +15,10 @@
   environment:
     DEBIAN_FRONTEND: noninteractive
     BLIXARD_AUTOSTART: "no" # a daemon must not start before its settings are written
+    # The package cannot ask a stopped daemon for the feature level, but the role has asked the other hosts.
+    BLIXARD_JOINT_UPGRADE: >-
+      {{ 'yes' if blixard_upgrades_jointly | default(false) or blixard_survey.verdict | default('') == 'unknown'
+         else 'no' }}
   changed_when: true
   any_errors_fatal: true # the same package would also stop the next daemon
 

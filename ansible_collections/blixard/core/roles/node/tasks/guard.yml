@@ -1,7 +1,4 @@
 ---
-- name: Check whether this version has a guard
-  ansible.builtin.import_tasks: guard_present.yml
-
 - name: Set up the guard
   when: blixard_runs_guard | bool
   block:
@@ -37,7 +34,7 @@
         daemon_reload: true
       when: not (ansible_check_mode and blixard_guard_copied is changed)
 
-- name: Remove a guard that is not wanted, or that belongs to a newer version
+- name: Remove a guard that is not wanted
   when: not blixard_runs_guard | bool
   block:
     - name: Check whether the guard is installed

@@ -1,7 +1,7 @@
 ---
 - name: Install the guard's systemd unit
   ansible.builtin.copy:
-    src: "{{ blixard_own_guard.stat.path }}"
+    src: "{{ blixard_home }}/share/blixard/systemd/blixard-guard.service"
     dest: "{{ blixard_guard_unit }}"
     remote_src: true
     mode: "0644"

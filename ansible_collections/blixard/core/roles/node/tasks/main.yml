@@ -19,6 +19,10 @@
 - name: Require the package or the wheel
   ansible.builtin.import_tasks: require_source.yml
 
+- name: Check that the cluster is new enough for this version
+  ansible.builtin.include_tasks: level_check.yml
+  when: blixard_survey is not defined # the collection's playbooks check before their first change
+
 # Computed once, because the package could be rebuilt on the controller during the run.
 - name: Identify the inventory and the version
   ansible.builtin.set_fact:

@@ -39,6 +39,10 @@
     daemon_reload: true
   when: blixard_needs_setup | bool
 
+- name: Wait until all daemons run the new version
+  ansible.builtin.include_tasks: joint_wait.yml
+  when: blixard_upgrades_jointly | default(false) and not ansible_check_mode
+
 - name: Wait until the daemon is ready
   ansible.builtin.import_tasks: ready.yml
   when: not ansible_check_mode
@@ -76,5 +80,5 @@
   check_mode: false
 
 - name: Restart the outdated daemons
-  ansible.builtin.include_tasks: restart_outdated.yml
+  ansible.builtin.include_tasks: restart_order.yml
   when: blixard_outdated | length > 0

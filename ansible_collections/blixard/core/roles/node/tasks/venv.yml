@@ -28,7 +28,7 @@
         argv: "{{ blixard_pip_install + ['--no-deps', blixard_copied_wheel] }}"
       changed_when: true
 
-    # Older wheels contain no constraints, and there may be none for this Python version yet.
+    # There may be no constraints for this Python version yet.
     - name: Find the constraints file with the tested versions
       ansible.builtin.command:
         argv:

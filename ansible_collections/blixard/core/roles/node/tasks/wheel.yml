@@ -35,16 +35,11 @@
   ansible.builtin.include_tasks: venv.yml
   when: not ansible_check_mode and blixard_installed.stat.checksum | default('') != blixard_copied.checksum
 
-- name: Check whether this version has settings for needrestart
-  ansible.builtin.stat:
-    path: "{{ blixard_home }}/share/blixard/needrestart/blixard.conf"
-  register: blixard_own_needrestart
-
 - name: Exempt Blixard's services from needrestart
   ansible.builtin.copy:
-    src: "{{ blixard_own_needrestart.stat.path }}"
+    src: "{{ blixard_home }}/share/blixard/needrestart/blixard.conf"
     dest: /etc/needrestart/conf.d/ # with the slash, a missing directory is created
     remote_src: true
     mode: "0644"
     directory_mode: "0755"
-  when: blixard_own_needrestart.stat.exists
+  when: blixard_installed.stat.exists or not ansible_check_mode

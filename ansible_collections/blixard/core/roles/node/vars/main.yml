@@ -16,7 +16,7 @@ blixard_wheelhouse_path: >-
   {{ lookup('ansible.builtin.first_found', [blixard_wheelhouse], skip=true)
      or ['.' | realpath, blixard_wheelhouse] | path_join }}
 
-# From Debian 13 on, each fence agent has its own package. Versions up to 0.13.0 use fence_ipmilan.
+# From Debian 13 on, each fence agent has its own package.
 blixard_ceph_packages: [ceph-common, qemu-block-extra]
 blixard_fence_packages: >-
   {{ ['fence-agents-redfish', 'fence-agents-ipmilan', 'ipmitool']
@@ -72,7 +72,6 @@ blixard_web_ui_files:
   oidc-ca.pem: {content: "{{ blixard_oidc_ca }}", mode: "0644"}
 blixard_web_ui_file_names: >-
   {{ blixard_web_ui_files | dict2items | selectattr('value.content') | map(attribute='key') | list }}
-# A table is written only if its variables are set, because older versions reject these settings.
 blixard_with_certificate:
   tls:
     certificate_file: "{{ blixard_web_ui_dir ~ '/certificate.pem' if blixard_tls_certificate else '' }}"
@@ -205,7 +204,7 @@ blixard_migration_certificates: /etc/pki/qemu/blixard
 blixard_libvirt_guests: /etc/default/libvirt-guests
 
 blixard_guard_unit: /etc/systemd/system/blixard-guard.service
-blixard_runs_guard: "{{ blixard_guard | bool and not blixard_witness | bool and blixard_own_guard.stat.exists }}"
+blixard_runs_guard: "{{ blixard_guard | bool and not blixard_witness | bool }}"
 blixard_watchdog_device: "{{ (blixard_settings.ha | default({})).watchdog | default('/dev/watchdog') }}"
 
 blixard_links:
@@ -289,3 +288,63 @@ blixard_setup_paths:
   - /etc/systemd/timesyncd.conf.d/blixard.conf
   - /usr/bin/blixard-guard
   - /usr/lib/blixard/bin/blixardd
+
+# What level_check.yml has found on the hosts of the play.
+blixard_root: /
+blixard_survey_command: [/usr/bin/python3, "-", json, "{{ blixard_root }}"]
+blixard_surveyed_hosts: >-
+  {{ ansible_play_hosts | map('extract', hostvars) | selectattr('blixard_survey', 'defined')
+     | map(attribute='inventory_hostname') | list }}
+blixard_surveys: "{{ blixard_surveyed_hosts | map('extract', hostvars, 'blixard_survey') | list }}"
+blixard_old_surveys: "{{ blixard_surveys | selectattr('verdict', 'match', 'old_') | list }}"
+
+# The joint upgrade, which stops all daemons of a cluster that is too old for a rolling upgrade.
+blixard_joint_record_file: "{{ [blixard_root, 'etc/blixard/joint-upgrade.json'] | path_join }}"
+blixard_joint_records: "{{ blixard_surveys | map(attribute='record') | select | list }}"
+blixard_joint_record: >-
+  {{ {'node': blixard_survey.node,
+      'members': blixard_joint_members,
+      'level': blixard_surveys | map(attribute='level') | select | min,
+      'arm_ha': (blixard_surveys | map(attribute='is_armed') | list
+                 + blixard_joint_records | map(attribute='arm_ha') | list) is any} }}
+# A leader's list is current. The record is the last resort, because a member may have been removed since.
+blixard_joint_members: >-
+  {{ (blixard_surveys | selectattr('leader') | list + blixard_surveys + blixard_joint_records)
+     | map(attribute='members') | select | first | default([]) }}
+blixard_joint_disarming_hosts: >-
+  {{ blixard_surveyed_hosts | zip(blixard_surveys) | selectattr('1.leader') | selectattr('1.has_ha')
+     | map('first') | list if blixard_surveys | selectattr('is_upgraded') | list | length == 0 else [] }}
+blixard_disarm_attempts: 30
+blixard_joint_unreachable: "{{ ansible_play_hosts_all | difference(blixard_surveyed_hosts) | sort }}"
+blixard_joint_missing: "{{ blixard_joint_members | difference(blixard_surveys | map(attribute='node') | list) | sort }}"
+blixard_joint_strangers: >-
+  {{ blixard_surveyed_hosts | zip(blixard_surveys) | rejectattr('1.node', 'in', blixard_joint_members)
+     | map('first') | list }}
+blixard_joint_lock_owner: "{{ blixard_surveys | map(attribute='lock_owner') | select | first | default('') }}"
+blixard_joint_files: >-
+  {{ [blixard_deb_path] if blixard_deb
+     else [blixard_wheel_path] + ([blixard_wheelhouse_path] if blixard_wheelhouse else []) }}
+blixard_joint_checks:
+  - failed: "{{ blixard_joint_unreachable | length > 0 }}"
+    message: "These hosts are unreachable: {{ blixard_joint_unreachable | join(', ') }}"
+  - failed: "{{ blixard_joint_strangers | length > 0 }}"
+    message: >-
+      These hosts run no daemon of the cluster: {{ blixard_joint_strangers | join(', ') }}. Start blixardd there, or
+      leave a host that is no member out with --limit
+  - failed: "{{ blixard_joint_missing | length > 0 }}"
+    message: >-
+      The upgrade needs every member, and these are missing: {{ blixard_joint_missing | join(', ') }}. Bring them
+      back, and include them in the run. If a member is dead, take it out of the inventory, and run this on a node
+      whose daemon is running:
+      {{ blixard_joint_missing | map('regex_replace', '^', 'blixard cluster remove ') | join('; ') }}
+  - failed: "{{ blixard_joint_records | length == 0 and blixard_surveys | selectattr('leader') | list | length == 0 }}"
+    message: The cluster has no leader
+  - failed: "{{ blixard_joint_lock_owner | length > 0 }}"
+    message: >-
+      {{ blixard_joint_lock_owner }} holds the maintenance lock. If that run has ended, run
+      'blixard node lock release {{ blixard_joint_lock_owner }}'
+  - failed: "{{ blixard_joint_files | reject('file') | list | length > 0 }}"
+    message: "These files do not exist: {{ blixard_joint_files | reject('file') | join(', ') }}"
+  - failed: "{{ not blixard_deb and blixard_surveys | selectattr('is_packaged') | list | length > 0 }}"
+    message: A host has Blixard's Debian package, so set blixard_deb instead of blixard_wheel
+blixard_joint_objections: "{{ blixard_joint_checks | selectattr('failed') | map(attribute='message') | list }}"

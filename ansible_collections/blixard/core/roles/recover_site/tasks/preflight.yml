@@ -36,7 +36,7 @@
     - not blixard_recover_status.is_empty
     - blixard_recover_is_rehearsing != blixard_recover_rehearsal | bool
 
-# A node of the running site fails the query if it has an older version, or no quorum.
+# A node of the running site fails the query if it has no quorum.
 - name: Refuse a rehearsal on a host that was installed for another purpose
   ansible.builtin.command:
     argv: [grep, '^read_only = true', /etc/blixard/blixard.toml]

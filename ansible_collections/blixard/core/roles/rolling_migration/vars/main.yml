@@ -158,8 +158,6 @@ blixard_checks:
     message: "blixard_debian_release needs Debian 12 or 13, and the host runs {{ blixard_release }}"
   - failed: "{{ blixard_changes_release | default(false) and blixard_steers }}"
     message: "the upgrade to Debian 13 would replace the Python in which Ansible runs: use another controller"
-  - failed: "{{ blixard_canary | bool and blixard_guests.rc is defined and 'admitted_vms' not in blixard_record }}"
-    message: "the canary needs Blixard 0.18.0 on all nodes: upgrade Blixard first, or set blixard_canary=false"
   - failed: "{{ blixard_tied_to_release | length > 0 }}"
     message: >-
       VMs with hyperv and several vCPUs cannot be live-migrated to Debian 13:
