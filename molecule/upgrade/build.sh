@@ -12,9 +12,10 @@ git archive "$commit" | tar -x -C "$out/source"
 pip wheel --no-deps --wheel-dir "$out/old" "$out/source"
 pip wheel --no-deps --wheel-dir "$out/new" .
 
-# The older commit pins a version of aioquic that is not in the current wheelhouse.
+# The older commit may need packages that the current wheelhouse lacks.
 tar -xf "$wheelhouse" -C "$out"
-pip download --no-deps --only-binary :all: --python-version 3.13 --dest "$out/wheels" \
-    --constraint "$out/source/constraints/python3.13.txt" aioquic
+pip download --only-binary :all: --python-version 3.13 --dest "$out/wheels" \
+    --constraint "$out/source/constraints/python3.13.txt" "$(echo "$out"/old/*.whl)[ssh]"
+rm "$out"/wheels/blixard-*.whl
 tar -cf "$out/old/wheels.tar" -C "$out" wheels
 rm -r "$out/source" "$out/wheels"

@@ -1,5 +1,5 @@
 ---
-# playbooks/rolling_upgrade.yml upgrades from version 0.5.0 to this checkout while the guests keep running.
+# playbooks/rolling_upgrade.yml upgrades from the last release to this checkout while the guests keep running.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s upgrade
 prerun: false
 ansible:

@@ -1,5 +1,5 @@
 ---
-- name: Use a feature that the older version lacks
+- name: Use the upgraded cluster
   hosts: localhost
   gather_facts: false
   tasks:

@@ -3,7 +3,7 @@
   hosts: node1
   gather_facts: false
   vars:
-    commit: ff1f3ae169678a86f93bd8e85b3544772aa553de # 0.5.0, as in tests/system/compatibility
+    commit: 73b8a5c602b38ec24037d3e609bfbbb7412f9f13 # 0.19.0, as in tests/system/compatibility
   tasks:
     - name: Build the wheels
       ansible.builtin.command:
@@ -20,7 +20,7 @@
 - name: Form a cluster with the older version
   ansible.builtin.import_playbook: blixard.core.bootstrap
   vars:
-    blixard_wheel: "{{ scratch }}/dist/old/blixard-0.5.0-py3-none-any.whl"
+    blixard_wheel: "{{ scratch }}/dist/old/blixard-0.19.0-py3-none-any.whl"
     blixard_wheelhouse: "{{ scratch }}/dist/old/wheels.tar"
 
 - name: Run guests
@@ -36,4 +36,4 @@
     - name: Check that the hosts run the older version
       ansible.builtin.import_tasks: tasks/runs.yml
       vars:
-        version: 0.5.0
+        version: 0.19.0

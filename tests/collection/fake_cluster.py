@@ -33,6 +33,7 @@ class SmallCluster:
         self.unmovable: dict[str, str] = {}
         self.calls: list[tuple[str, str]] = []
         self.operations: list[dict[str, Any]] = []
+        self._maintenance: dict[str, Any] | None = None
         self._ids = itertools.count(1)
         self._lock = threading.Lock()
         for method, answer in {
@@ -42,6 +43,10 @@ class SmallCluster:
             "NodeService/DrainNode": self._drain,
             "NodeService/ReturnVms": self._return,
             "MemberService/ListMembers": self._members,
+            "ClusterService/GetMaintenanceLock": lambda _: {"lock": self._maintenance},
+            "ClusterService/RenewMaintenanceLock": lambda _: {"lock": self._maintenance},
+            "ClusterService/AcquireMaintenanceLock": self._acquire,
+            "ClusterService/ReleaseMaintenanceLock": self._release,
             "ClusterService/HealthCheck": lambda _: {
                 "healthy": True,
                 "message": "serving",
@@ -94,6 +99,22 @@ class SmallCluster:
             for name, state in states.items()
         ]
         return {"members": members}
+
+    def _acquire(self, request: dict[str, Any]) -> dict[str, Any]:
+        """Grant the lock at once, even if a killed run has left its own."""
+        others = self.nodes.keys() - {*request["nodes"], *self.unreachable}
+        needs_quorum = request["nodes"] and not request["allow_quorum_loss"]
+        if needs_quorum and len(others) <= len(self.nodes) // 2:
+            raise Refused("the cluster would lose its quorum")
+        lock = {key: request[key] for key in ("owner", "reason", "nodes", "ttl_seconds")}
+        if not request["dry_run"]:
+            self._maintenance = lock
+        return {"lock": lock}
+
+    def _release(self, request: dict[str, Any]) -> dict[str, Any]:
+        if not request["dry_run"]:
+            self._maintenance = None
+        return {"lock": None}
 
     def _vms(self, request: dict[str, Any]) -> dict[str, Any]:
         return {"vms": [vm for vm in self.vms.values() if request["node"] in ("", vm["node"])]}

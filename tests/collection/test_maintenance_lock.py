@@ -95,38 +95,11 @@ async def test_one_owner_at_a_time_and_only_with_a_quorum(cluster: Cluster) -> N
     assert refused["error"]["reason"] == "maintenance_lock_lost"
 
 
-def test_quorum_of_older_daemons_is_checked_without_a_lock(api: ApiServer) -> None:
-    old = SmallCluster(api, *NAMES)
-    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node2"]}
-    assert result_of("maintenance_lock", **task)["lock"] is None
-    old.unreachable.add("node3")
-    assert "bring back node3" in result_of("maintenance_lock", fails=True, **task)["msg"]
-
-
-def test_kept_nodes_count_for_the_quorum_of_older_daemons(api: ApiServer) -> None:
-    SmallCluster(api, *NAMES)
-    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node2"]}
-    refused = result_of("maintenance_lock", keep_nodes=["node3"], fails=True, **task)
-    assert "node2, node3" in refused["msg"]
-
-
-def test_older_daemons_without_a_quorum_can_be_repaired(
-    api: ApiServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(_maintenance_lock, "ELECTION_SECONDS", 0)
-    old = SmallCluster(api, *NAMES)
-    old.unreachable.add("node3")
-    task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node2"]}
-    result_of("maintenance_lock", skip_if=["no_quorum"], fails=True, **task)
-    old.leader = ""
-    assert "no quorum" in result_of("maintenance_lock", skip_if=["no_quorum"], **task)["msg"]
-
-
 @pytest.mark.parametrize("names", [NAMES[:1], NAMES[:2]], ids=len)
 def test_small_cluster_cannot_keep_its_quorum(api: ApiServer, names: Sequence[str]) -> None:
     SmallCluster(api, *names)
     task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "nodes": ["node1"]}
-    assert "add voters" in result_of("maintenance_lock", fails=True, **task)["msg"]
+    assert "lose its quorum" in result_of("maintenance_lock", fails=True, **task)["msg"]
     result_of("maintenance_lock", quorum="keep_if_possible", **task)
 
 
@@ -134,7 +107,7 @@ def test_outage_during_another_owners_maintenance_permits_no_repair(
     api: ApiServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(_maintenance_lock, "ELECTION_SECONDS", 0)
-    api.script(_maintenance_lock.MEMBERS, reply({"members": [], "level": 22}))
+    api.script(_maintenance_lock.MEMBERS, reply({"members": []}))
     api.script(_maintenance_lock.GET, reply({"lock": {"owner": "bob", "ttl_seconds": 0}}))
     api.script(_maintenance_lock.ACQUIRE, error("deadline_exceeded", "no quorum", status=504))
     task: dict[str, Any] = {"endpoint": api.endpoint, "owner": "alice", "skip_if": ["no_quorum"]}

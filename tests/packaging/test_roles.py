@@ -137,7 +137,6 @@ def test_package_index_password_is_not_logged(tmp_path: Path) -> None:
 @pytest.mark.programs
 @pytest.mark.parametrize("unit", ["libvirtd.service", "virtqemud.service"])
 def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path, unit: str) -> None:
-    """A version without a hook removes the hook, which would prevent guests from starting."""
     wheel, hook = tmp_path / "1" / "share" / "blixard", tmp_path / "qemu.d" / "blixard"
     shutil.copytree(ROOT / "packaging" / "libvirt", wheel / "libvirt")
     systemctl, seen = tmp_path / "bin" / "systemctl", tmp_path / "seen"
@@ -149,35 +148,26 @@ def test_libvirt_gets_the_hook_of_the_installed_version(tmp_path: Path, unit: st
     systemctl.chmod(0o755)
     play = tmp_path / "play.yml"
     tasks = [{"ansible.builtin.include_tasks": str(ROLES / "node" / "tasks" / "hook.yml")}]
-    versions = [
-        {
-            "hosts": "localhost",
-            "gather_facts": False,
-            "vars": {
-                "ansible_python_interpreter": sys.executable,
-                "blixard_home": str(tmp_path / version),
-                "blixard_hook": str(hook),
-            },
-            "environment": {"PATH": f"{systemctl.parent}:{os.environ['PATH']}"},
-            "tasks": tasks,
-        }
-        for version in ("1", "1", "0")
-    ]
-
-    def run(*plays: object) -> None:
-        play.write_text(json.dumps(plays))
-        done = subprocess.run(
-            [Path(sys.executable).with_name("ansible-playbook"), "--connection=local", play],
-            env=local_environment(tmp_path),
-            cwd=tmp_path, capture_output=True, text=True, check=False,
-        )  # fmt: skip
-        assert done.returncode == 0, done.stdout + done.stderr
-
-    run(*versions[:2])
+    hosts = {
+        "hosts": "localhost",
+        "gather_facts": False,
+        "vars": {
+            "ansible_python_interpreter": sys.executable,
+            "blixard_home": str(tmp_path / "1"),
+            "blixard_hook": str(hook),
+        },
+        "environment": {"PATH": f"{systemctl.parent}:{os.environ['PATH']}"},
+        "tasks": tasks,
+    }
+    play.write_text(json.dumps([hosts, hosts]))
+    done = subprocess.run(
+        [Path(sys.executable).with_name("ansible-playbook"), "--connection=local", play],
+        env=local_environment(tmp_path),
+        cwd=tmp_path, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert done.returncode == 0, done.stdout + done.stderr
     assert os.access(hook, os.X_OK)
     assert seen.read_text() == f"try-reload-or-restart {unit}\n"
-    run(versions[2])
-    assert not hook.exists()
 
 
 def write_wheel(directory: Path, name: str, version: str, *needs: str, **shared: str) -> None:

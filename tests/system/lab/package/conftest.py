@@ -1,4 +1,4 @@
-"""Builds one release for all tests of this directory."""
+"""Builds this checkout and the last release once for all tests of this directory."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.programs.daemon import ROOT
+from tests.support.programs.released_versions import extract_version
+from tests.system.compatibility.version import RELEASES
 
 
 def build_release(source: Path, directory: Path) -> Path:
@@ -24,6 +26,16 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
     if existing := os.environ.get("RELEASE_DIRECTORY"):
         return Path(existing).resolve()
     return build_release(ROOT, tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="session")
+def last_release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The directory that LAST_RELEASE_DIRECTORY names, or else a new build of the last release."""
+    if existing := os.environ.get("LAST_RELEASE_DIRECTORY"):
+        return Path(existing).resolve()
+    directory = tmp_path_factory.mktemp("last-release")
+    source = extract_version(RELEASES[-1].commit, directory / "source", ".")
+    return build_release(source, directory / "release")
 
 
 @pytest.fixture(scope="session")

@@ -133,8 +133,8 @@ class Hosts:
         status = json.loads(self.run("node1", "blixard cluster status --output json"))
         return [member["state"] for member in status["members"]]
 
-    def wait_upgraded(self, package: Path) -> None:
-        """Wait until three ready members have the package's version and its feature level."""
+    def wait_upgraded(self, package: Path, members: int = 3) -> None:
+        """Wait until all members are ready, with the package's version and feature level."""
 
         def status() -> Any:
             return json.loads(self.run("node1", "blixard cluster status --output json"))
@@ -142,7 +142,7 @@ class Hosts:
         # Until the version is set, only the level distinguishes this code from the last release.
         wait_until(lambda: status()["level"] == FEATURE_LEVEL, "the new feature level is enabled")
         assert {member["version"] for member in status()["members"]} == {package.name.split("_")[1]}
-        assert self.member_states() == ["ready"] * 3
+        assert self.member_states() == ["ready"] * members
 
     def _ansible(self, program: str, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
         with self._start(program, *arguments) as process:
@@ -164,6 +164,13 @@ class Hosts:
             stderr=subprocess.STDOUT,
             text=True,
         )
+
+
+def wheel_variables(release: Path) -> dict[str, Path]:
+    """Return the variables that install a release from its wheel."""
+    (wheel,) = release.glob("*.whl")
+    (wheelhouse,) = release.glob("*-wheelhouse.tar")
+    return {"blixard_wheel": wheel, "blixard_wheelhouse": wheelhouse}
 
 
 @contextmanager

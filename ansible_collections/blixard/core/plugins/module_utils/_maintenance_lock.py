@@ -17,7 +17,6 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 GET, ACQUIRE = "ClusterService/GetMaintenanceLock", "ClusterService/AcquireMaintenanceLock"
 RENEW, RELEASE = "ClusterService/RenewMaintenanceLock", "ClusterService/ReleaseMaintenanceLock"
 MEMBERS = "MemberService/ListMembers"
-LOCK_LEVEL = 22
 LOCKED, EXPIRED, LOST = "maintenance_locked", "maintenance_lock_expired", "maintenance_lock_lost"
 QUORUM_NEEDS_NODE = "quorum_needs_node"
 POLL_SECONDS = 1.0
@@ -101,16 +100,9 @@ class Rival:
 
 
 def _attempt(client: Client, params: dict, check_mode: bool, rival: Rival) -> dict:
-    cluster = client.call(MEMBERS, {})
-    voters = [member for member in cluster["members"] if member["votes"]]
+    voters = [member for member in client.call(MEMBERS, {})["members"] if member["votes"]]
     checks_quorum = params["quorum"] == "keep" or (params["quorum"] == "keep_if_possible" and len(voters) >= 3)
     state, owner, nodes = params["state"], params["owner"], params["nodes"]
-    if cluster.get("level", 0) < LOCK_LEVEL:
-        if state != "released" and checks_quorum:
-            if "no_quorum" in params["skip_if"] and not any(voter["leads"] for voter in voters):
-                raise ApiError("unavailable", "the cluster has no leader")
-            _check_quorum(voters, sorted({*nodes, *params["keep_nodes"]}) if nodes else [])
-        return _without_lock("not all nodes run Blixard 0.18.0 or later")
     if state == "renewed" and not check_mode:
         before = client.call(RENEW, {"owner": owner})["lock"]
     else:
@@ -138,16 +130,6 @@ def _attempt(client: Client, params: dict, check_mode: bool, rival: Rival) -> di
         "dry_run": check_mode,
     }
     return dict(_result(before, client.call(ACQUIRE, request)["lock"], check_mode), acquired=not own)
-
-
-def _check_quorum(voters: list[dict], nodes: list[str]) -> None:
-    """Check the quorum on behalf of a cluster that has no lock yet."""
-    others = [voter for voter in voters if voter["name"] not in nodes]
-    missing = [voter["name"] for voter in others if voter["state"] != "ready"]
-    if len(others) < len(voters) and len(others) - len(missing) <= len(voters) // 2:
-        advice = f"bring back {', '.join(missing)} first" if missing else "add voters, or allow the loss of the quorum"
-        message = f"the cluster would lose its quorum without {', '.join(nodes)}: {advice}"
-        raise ApiError("failed_precondition", message, reason=QUORUM_NEEDS_NODE)
 
 
 def _daemon_is_stopped(client: Client) -> bool:

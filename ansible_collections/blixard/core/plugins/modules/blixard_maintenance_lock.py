@@ -15,7 +15,6 @@ description:
     and only if it keeps its quorum without O(nodes).
   - By default, the owner is the playbook run. The controller then renews the lock in the background until the run
     ends, through the host of the latest task. The next run takes over the lock of a killed run.
-  - While a node runs a version before 0.18.0, the cluster has no lock, and the module only checks the quorum.
 options:
   state:
     description:

@@ -5,7 +5,6 @@
     owner: "{{ blixard_lock_owner or omit }}"
     wait_timeout: "{{ blixard_health_timeout }}"
   environment: "{{ blixard_host_environment }}"
-  when: blixard_holds_lock
 
 # A VM that cannot migrate back keeps running on its current node, so this does not stop the run.
 - name: Activate the node and migrate its VMs back

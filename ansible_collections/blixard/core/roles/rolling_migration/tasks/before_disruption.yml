@@ -19,7 +19,7 @@
 # Custom tasks may have stopped the daemon. The quorum then does not depend on this host.
 - name: Wait until the cluster has quorum without this host
   blixard.core.blixard_maintenance_lock:
-    state: "{{ 'renewed' if blixard_holds_lock else 'acquired' }}"
+    state: renewed
     nodes: "{{ blixard_nodes_of_turn }}"
     owner: "{{ blixard_lock_owner or omit }}"
     reason: "{{ omit if blixard_lock_owner else blixard_mark }}"

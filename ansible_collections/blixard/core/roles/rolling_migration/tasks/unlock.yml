@@ -28,4 +28,4 @@
   ignore_unreachable: true
   when:
     - not blixard_stays_down and blixard_busy_hosts | length == 0
-    - blixard_holds_lock or blixard_step_lock.lock | default(none) is truthy
+    - blixard_holds_lock

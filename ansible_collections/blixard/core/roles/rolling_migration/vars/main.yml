@@ -217,7 +217,7 @@ blixard_still_on: >-
 # The nodes in the current batch.
 blixard_nodes_of_turn: "{{ blixard_works | selectattr('host', 'in', blixard_turn) | map(attribute='node') }}"
 
-# A cluster with nodes of an older version has no lock.
+# Check mode takes no lock.
 blixard_holds_lock: "{{ blixard_run_lock.lock | default(none) is truthy }}"
 blixard_lost_lock: "{{ blixard_step_lock.error.reason | default('') is match('maintenance_lock') }}"
 blixard_borrows_lock: "{{ blixard_holds_lock and not blixard_run_lock.acquired }}"

@@ -34,7 +34,7 @@ class SparseFilter:
     """The two directions of a connection whose client negotiates structured replies."""
 
     def __init__(self) -> None:
-        # Nodes of version 0.17.0 forbid fragmented replies, and do not understand holes.
+        # A client that forbids fragmented replies gets no holes.
         self._may_fragment = True
 
     def requests(self, read: Read) -> Iterator[bytes]:
