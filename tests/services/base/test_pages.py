@@ -9,11 +9,8 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.schema.methods import METHODS
 from blixard.services.base.pages import paginate
 from tests.support.clusters.in_process_node import InProcessNode
-
-PAGED = [method for method in METHODS if "page_token" in method.request.__struct_fields__]
 
 
 async def pages(node: InProcessNode, key: str, request: Any, field: str) -> list[tuple]:
