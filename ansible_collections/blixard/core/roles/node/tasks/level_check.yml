@@ -17,15 +17,15 @@
   ansible.builtin.fail:
     msg: >-
       Nothing was changed.
-      {% if blixard_joint_records %}
+      {%- if blixard_joint_records %}
       A joint upgrade is unfinished. To continue it, run blixard.core.rolling_upgrade with
       -e blixard_joint_upgrade=true.
-      {% else %}
+      {%- else %}
       The cluster has feature level {{ blixard_old_surveys | map(attribute='level') | min }}, and this version needs
       level 23, that of Blixard 0.19.0. Either upgrade to 0.19.0 first, with the collection of 0.19.0, or upgrade all
       daemons together: run blixard.core.rolling_upgrade with -e blixard_joint_upgrade=true. Guests then keep
       running, but the API and high availability pause.
-      {% endif %}
+      {%- endif %}
       See docs/getting-started/upgrade.md.
   any_errors_fatal: true
   when: blixard_old_surveys | length > 0 and not blixard_may_upgrade_jointly | default(false) | bool
