@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.config.keys import KEYS, to_toml
 from blixard.config.loader import ConfigError, LoadedSettings, load
 from blixard.model.errors import Code
 
@@ -502,12 +503,10 @@ def test_subnet_that_is_too_small_or_has_host_bits_is_rejected(subnet: str) -> N
     assert "vm.nat_subnet: expected an IPv4 network such as 192.168.147.0/24" in found
 
 
-def test_deprecated_value_is_accepted_with_a_warning(file: Path) -> None:
-    file.write_text('[consensus]\nengine = "single"\n')
-    result = load_settings(file)
-    assert result.settings.consensus.engine == "single"
-    (warning,) = result.warnings
-    assert warning.startswith(f'{file}:2: consensus.engine = "single" was renamed to "raft"')
+def test_unknown_engine_is_rejected_with_the_choices() -> None:
+    (found,) = problems(flags={"consensus.engine": "single"})
+    assert "consensus.engine" in found
+    assert "raft" in found
 
 
 @pytest.mark.parametrize(
@@ -528,3 +527,23 @@ def test_standby_addresses_must_be_usable(changes: dict[str, str], message: str)
     assert load_settings(flags=flags).settings.cluster.standby_addresses == ("198.51.100.1:7002",)
     (problem,) = problems(flags=flags | changes)
     assert message in problem
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "http://svc:hunter2@proxy:3128",
+        "svc:hunter2@proxy:3128",
+        "http://me@corp:a/b#c hunter2@@[fd00::1",
+        "https://svc:hunter2@fd00::1:2379",
+        f"debian:13 https://svc:{'hunter2' * 20}@mirror/a.img",
+    ],
+)
+def test_no_rejected_setting_shows_a_password(tmp_path: Path, url: str) -> None:
+    file, shown = tmp_path / "blixard.toml", []
+    for value in (url, [url], {"a": url}, {url: "a"}, {"a": {"bridge": url}}):
+        file.write_text("".join(f"{name} = {to_toml(value)}\n" for name in KEYS))
+        shown += problems(file)
+    shown += problems(flags=dict.fromkeys(KEYS, url))
+    assert not [problem for problem in shown if "hunter2" in problem]
+    assert [problem for problem in shown if "images.proxy" in problem and ":[redacted]@" in problem]
