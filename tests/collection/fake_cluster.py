@@ -110,6 +110,7 @@ class SmallCluster:
         if needs_quorum and len(others) <= len(self.nodes) // 2:
             raise Refused("the cluster would lose its quorum")
         lock = {key: request[key] for key in ("owner", "reason", "nodes", "ttl_seconds")}
+        lock["acquired_at_ms"] = 0
         if not request["dry_run"]:
             self._maintenance = lock
         return {"lock": lock}
