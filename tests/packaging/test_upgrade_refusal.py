@@ -18,7 +18,7 @@ from tests.support.programs.ansible_variables import local_environment
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
-from tests.system.compatibility.version import RELEASES, V0_16
+from tests.system.compatibility.version import RELEASES, V0_5, V0_16, V0_18
 
 pytestmark = pytest.mark.programs
 
@@ -57,6 +57,9 @@ class Installation:
     def start(self) -> None:
         self.daemon.start()
         wait_until(lambda: upgrade_survey.survey(self.root)["members"], "the node is a member")
+
+    def run_cli(self, *arguments: str) -> None:
+        subprocess.run([self.root / "usr/bin/blixard", *arguments], cwd=self.root, check=True)
 
     def preinst_refusal(self, *arguments: str, joint: str = "no") -> str:
         """Return the reason for which the package refuses, or '' if it would be installed."""
@@ -191,7 +194,7 @@ def test_joint_upgrade_continues_only_with_all_members_and_no_armed_vm(
 ) -> None:
     host = install(old)
     host.start()
-    subprocess.run([host.root / "usr/bin/blixard", "cluster", "ha", "disarm"], check=True)
+    host.run_cli("cluster", "ha", "disarm")
     assert host.begin_joint_upgrade()[0] == 0
     record = json.loads(host.record.read_text())
     assert record["arm_ha"] is False
@@ -212,3 +215,25 @@ def test_joint_upgrade_continues_only_with_all_members_and_no_armed_vm(
     assert "is unfinished" in host.run_role("upgrade_begin")[1]
     assert host.begin_joint_upgrade()[0] == 0
     assert host.was_told_to_stop()
+
+
+@pytest.mark.slow
+def test_joint_upgrade_of_the_first_release_needs_no_high_availability(
+    install: Install, tmp_path: Path
+) -> None:
+    host = install(extract_version(V0_5.commit, tmp_path / "source"))
+    host.start()
+    code, output = host.begin_joint_upgrade()
+    assert code == 0, output
+    assert host.was_told_to_stop()
+    record = json.loads(host.record.read_text())
+    assert record == {"node": "n1", "members": ["n1"], "level": 7, "arm_ha": False}
+
+
+@pytest.mark.slow
+def test_joint_upgrade_respects_the_maintenance_lock(install: Install, tmp_path: Path) -> None:
+    host = install(extract_version(V0_18.commit, tmp_path / "source"))
+    host.start()
+    host.run_cli("node", "lock", "acquire", "alice")
+    assert "alice holds the maintenance lock" in host.begin_joint_upgrade()[1]
+    assert host.is_armed() and not host.was_told_to_stop()
