@@ -27,6 +27,8 @@ REBUILD_LEVEL = 22
 """Feature level from which a VM can be rebuilt from another image."""
 RETAINED_DAMAGE_LEVEL = 21
 """Feature level from which a deleted VM keeps all that is known about damage to its disks."""
+OLD_DISK_DAYS = 7
+"""How long a disk is kept after a request has replaced it."""
 
 
 class RecoveryRecord(Value, frozen=True):
@@ -88,6 +90,16 @@ class OldDiskState(StrEnum):
     REMOVED = "removed"  # its node was removed from the cluster; undone if the node rejoins
 
 
+class OldDiskCause(StrEnum):
+    """Why a VM no longer uses an old disk."""
+
+    FAILOVER = "failover"
+    REBUILD = "rebuild"
+    RESTORE = "restore"
+    RETURN = "return"  # the VM has returned to another old disk
+    REPLICA = "replica"  # a replica, whose VM has continued from older data
+
+
 class BaseImage(Value, frozen=True):
     """The image of a root disk. `key` is ``NAME:VERSION``, or '' for an empty disk."""
 
@@ -99,7 +111,7 @@ class OldDiskOrigin(Value, frozen=True):
     """What was known about a VM's disks when they became an old disk.
 
     :param data_at_ms: the latest time at which the guest can have written to the disks.
-    :param pools: the local pool of each disk, by volume name. The root disk's name is ''.
+    :param pools: the pool of each disk that stays behind, by volume name; '' names the root disk.
     :param verification: the result of a verification that found damage or did not finish.
     :param is_diverged: whether a recovery has continued from another copy, which may lack writes.
     :param image: set once the VM has changed to another image.
@@ -118,7 +130,7 @@ class OldDiskOrigin(Value, frozen=True):
 
 
 class OldDiskRecord(Value, frozen=True):
-    """The files that a VM left on `node` when it failed over or was rebuilt.
+    """The disks that a VM left on `node` when it got other disks.
 
     `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
     volume that failed over with the VM to its name.
@@ -133,6 +145,9 @@ class OldDiskRecord(Value, frozen=True):
     and `origin` are always UNSET before OLD_DISK_RETURN_LEVEL.
 
     `has_no_files` is True if the record stays only to report a split brain on shared disks.
+
+    `known_cause` and `expires_at_ms` are UNSET in the records of 0.19.0. An old disk without an
+    expiry stays until someone deletes it.
     """
 
     id: str
@@ -150,6 +165,15 @@ class OldDiskRecord(Value, frozen=True):
     origin: OldDiskOrigin | UnsetType = UNSET
     data_lost: bool | UnsetType = UNSET
     has_no_files: bool | UnsetType = UNSET
+    known_cause: OldDiskCause | UnsetType = UNSET
+    expires_at_ms: int | UnsetType = UNSET
+
+    @property
+    def cause(self) -> OldDiskCause:
+        """Why the VM no longer uses the disks."""
+        return self.known_cause or (
+            OldDiskCause.REBUILD if self.is_root_only else OldDiskCause.FAILOVER
+        )
 
     @property
     def data_at_ms(self) -> int:
@@ -178,7 +202,7 @@ class OldDiskRecord(Value, frozen=True):
 
 
 class OldDisk(Value, frozen=True):
-    """The public view of an old disk: the files that a VM left behind when it failed over.
+    """The public view of an old disk: the disks that a VM left behind when it got others.
 
     The VM `name` left its root disk and volumes on `node` at `at_ms`. `paths` are their files on
     that node.
@@ -186,8 +210,9 @@ class OldDisk(Value, frozen=True):
     `split_brain_at_ms` is when that node found the guest still running after the failover, and
     stopped it; 0 if it did not. `needed` means that the disk may have the VM's best intact data.
     `vm_name` is the VM's current name; '' if the VM was deleted or has changed tenants.
-    `root_only` marks the former root disk of a rebuild. `image` is the image that the old disk is
-    based on, if the VM has changed to another image since.
+    `root_only` means that the VM has kept its volumes. `image` is the image that the old disk is
+    based on, if the VM has changed to another image since. `expires_at_ms` is 0 for an old disk
+    that stays until someone deletes it.
     """
 
     id: str = ""
@@ -203,6 +228,8 @@ class OldDisk(Value, frozen=True):
     vm_name: str = ""
     root_only: bool = False
     image: str = ""
+    cause: OldDiskCause = OldDiskCause.FAILOVER
+    expires_at_ms: int = 0
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
@@ -278,6 +305,19 @@ class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):
     id: str
     paths: tuple[str, ...] = ()
     size_bytes: int = 0
+
+
+class KeepOldDisk(Value, frozen=True, tag="keep_old_disk"):
+    """Records an old disk whose files the proposer is about to rename. Can be repeated."""
+
+    old_disk: OldDiskRecord
+
+
+class ReleaseReplica(Value, frozen=True, tag="release_replica"):
+    """Reports that the proposer no longer has the diverged replica of the planned old disk `id`."""
+
+    uuid: str
+    id: str
 
 
 class ReportSplitBrain(Value, frozen=True, tag="report_split_brain"):

@@ -165,7 +165,7 @@ class Promotion:
         for name, destination in moves.items():
             if (directory / name).exists():
                 make_directory(destination.parent)
-                _move_file(directory / name, destination, self.progress.advance)
+                move_file(directory / name, destination, self.progress.advance)
             elif not destination.exists():
                 raise ReplicaDamagedError(directory / name, "is missing")
             sync_directory(destination.parent)
@@ -191,7 +191,7 @@ def _check_destinations_free(destinations: Collection[Path]) -> None:
             raise BlixardError(Code.FAILED_PRECONDITION, why)
 
 
-def _move_file(source: Path, destination: Path, on_progress: Callable[[int], None]) -> None:
+def move_file(source: Path, destination: Path, on_progress: Callable[[int], None]) -> None:
     """Move a file. Across file systems it is copied, and zeros become holes."""
     try:
         source.rename(destination)

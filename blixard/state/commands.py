@@ -113,7 +113,8 @@ from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
-from blixard.state.replication import old_disks, split_brains
+from blixard.state.replay_levels import RELEASE_0_20_LEVEL
+from blixard.state.replication import old_disks, replaced_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import (
     addresses,
@@ -622,7 +623,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
         rollback_commands.ROLLBACKS_LEVEL,
     ),
     rollback_commands.KeepRolledBackDisks: CommandSpec(
-        rollbacks.keep,
+        replaced_disks.keep_rolled_back,
         audit_descriptions.vm_resource,
         rollbacks.keep_audit_fields,
         level=rollback_commands.ROLLBACKS_LEVEL,
@@ -668,6 +669,15 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     recovery.ReportOldDisk: CommandSpec(
         old_disks.report, "", check_proposer=old_disks.check_proposer, level=recovery.RECOVERY_LEVEL
+    ),
+    recovery.KeepOldDisk: CommandSpec(
+        replaced_disks.keep,
+        "",
+        check_proposer=replaced_disks.check_proposer,
+        level=RELEASE_0_20_LEVEL,
+    ),
+    recovery.ReleaseReplica: CommandSpec(
+        replaced_disks.release_replica, "", level=RELEASE_0_20_LEVEL
     ),
     recovery.ReportSplitBrain: CommandSpec(
         split_brains.report,

@@ -54,7 +54,7 @@ from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
 from blixard.state.pools.replicas import requested_after_failover
-from blixard.state.replication import old_disks
+from blixard.state.replication import old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, detached_volumes, generation_id, permits
@@ -336,6 +336,8 @@ def transfer_to_replica(
     state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power
 ) -> ClusterState:
     """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
+    if not vm.location.is_shared:
+        state = replaced_disks.with_diverged_replicas(state, state, vm, replica)
     names = [disk.volume for disk in _replicated_disks(state, vm, replica)]
     reason = f"VM {vm.name} failed over to its replica"
     if vm.location.is_shared:

@@ -15,7 +15,12 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import OWNERSHIP_LEVEL
 from blixard.model.vm import Power
-from blixard.model.vm_recovery import OLD_DISK_RETURN_LEVEL, OldDiskRecord, ReturnToOldDisk
+from blixard.model.vm_recovery import (
+    OLD_DISK_RETURN_LEVEL,
+    OldDiskCause,
+    OldDiskRecord,
+    ReturnToOldDisk,
+)
 from blixard.model.volume import MIB
 from blixard.state import failover, notifications
 from blixard.state.activities import vm_activities
@@ -25,10 +30,12 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
-from blixard.state.pools.disks import disks_of
-from blixard.state.replication import former_roots, old_disks
+from blixard.state.pools import ceph_clients
+from blixard.state.pools.disks import disks_of, is_shared
+from blixard.state.replay_levels import RELEASE_0_20_LEVEL
+from blixard.state.replication import former_roots, old_disks, replaced_disks
 from blixard.state.replication.last_copies import is_being_removed
-from blixard.state.replication.old_disk_contents import ROOT, disk_pools
+from blixard.state.replication.old_disk_contents import ROOT, disk_pools, shared_pools
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import handover, permits
@@ -49,7 +56,13 @@ def return_to_old_disk(
         raise Refused(Code.FAILED_PRECONDITION, reason, field="old_disk")
     if not body.forced and (reason := cordon_message(state, old_disk.node)):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="old_disk")
+    before = state
     state = transfer(state, vm, old_disk, Power.RUNNING if body.starts else Power.STOPPED)
+    if not body.host_is_off:  # Otherwise nobody can see which writes the VM leaves behind.
+        # A return must not take a rebuild's disk out of the tenant's quota.
+        is_counted = old_disk.cause is OldDiskCause.REBUILD and keeps_volumes(vm, old_disk)
+        cause = OldDiskCause.REBUILD if is_counted else OldDiskCause.RETURN
+        state = replaced_disks.with_expiry(before, state, cause)
     if not body.forced:
         affinity.check(state, command, vm, old_disk.node)
     shortage = capacity.compute_blocker(state, old_disk.node, state.vms[vm.uuid])
@@ -88,12 +101,13 @@ def return_blocker(
         action = Action.FAIL_OVER_FENCED
     # These activities matter only while the guest has yet to be ended.
     later = (Activity.HANDOVER, Activity.RESTORE, Activity.DISK_MOVE, *CLONE_SOURCES)
+    local = _as_local(state, vm, old_disk).vms[vm.uuid] if vm.location.is_shared else vm
     return (
         unreachable_reason(state, old_disk.node)
         or old_disks.old_files_blocker(state, vm, old_disk.node)
         or _content_blocker(state, vm, old_disk)
         or _kept_volumes_blocker(state, vm, old_disk, host_is_off=host_is_off)
-        or failover.departure_blocker(state, vm, action, host_is_off=host_is_off, ignoring=later)
+        or failover.departure_blocker(state, local, action, host_is_off=host_is_off, ignoring=later)
         or ("" if is_fenced else handover.busy_reason(state, vm, action))
     )
 
@@ -135,12 +149,8 @@ def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord)
         return f"old disk {old_disk.id} has {size_mib} MiB: grow the VM's root disk first"
     if vm.returning_to == old_disk.id:
         return f"VM {vm.name} is already returning to old disk {old_disk.id}"
-    for disk in disks_of(state, vm):
-        if disk.location.is_shared and disk.ref.volume in pools:
-            return (
-                f"{disk.description} is in the shared pool {disk.location.pool}, which cannot keep "
-                "an old disk: move the disk to local storage first"
-            )
+    if reason := _shared_disks_blocker(state, vm, old_disk):
+        return reason
     operation = leftover_operation(state, vm.uuid, old_disk.node)
     migration = state.operations.get(vm.moving or "")
     if migration is not None and old_disk.node in {migration.source, migration.target}:
@@ -151,6 +161,41 @@ def _content_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord)
             "that operation, or cancel it"
         )
     return ""
+
+
+def _shared_disks_blocker(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord) -> str:
+    """Only the VM's own node can rename disks in a shared pool without fencing another host."""
+    pools = disk_pools(state, old_disk)
+    current = [d for d in disks_of(state, vm) if d.location.is_shared and d.ref.volume in pools]
+    if current and state.level < RELEASE_0_20_LEVEL:
+        return (
+            f"{current[0].description} is in the shared pool {current[0].location.pool}, which "
+            "cannot keep an old disk: move the disk to local storage first"
+        )
+    kept = shared_pools(state, old_disk)
+    if (current or kept) and vm.node != old_disk.node:
+        return (
+            f"the return replaces disks in a shared pool, so VM {vm.name} must be on node "
+            f"{old_disk.node}: migrate the VM, or fail it over to that node, first"
+        )
+    if current and vm.kept_snapshots:
+        return f"the snapshots of VM {vm.name} would remain in a shared pool: delete them first"
+    if kept and vm.spec.protect.copies:
+        return f"old disk {old_disk.id} is in a shared pool: set protect.copies to 0 first"
+    return ""
+
+
+def _as_local(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord) -> ClusterState:
+    """Treat the shared disks that a return replaces as local, so that they stay behind."""
+    for disk in disks_of(state, vm):
+        if disk.location.is_shared and disk.ref.volume in disk_pools(state, old_disk):
+            location = replace(disk.location, is_shared=False)
+            if name := disk.ref.volume:
+                volume = replace(state.volumes[name], file_location=location)
+                state = replace(state, volumes=state.volumes.insert(name, volume))
+            else:
+                state = vm_table.put(state, replace(vm, root_location=location))
+    return state
 
 
 def transfer(
@@ -189,6 +234,11 @@ def _transfer_disks(
     Volumes are matched by name, because a restore gives them new UUIDs.
     """
     pools = disk_pools(state, old_disk)
+    if state.level >= RELEASE_0_20_LEVEL:
+        state = _as_local(state, vm, old_disk)
+        if vm.node == old_disk.node:
+            state = ceph_clients.after_migration(state, vm.uuid, vm.permit_epoch)
+        vm = state.vms[vm.uuid]
     volumes = [state.volumes[disk.volume] for disk in vm.spec.disks if disk.volume in pools]
     names = {volume.uuid: volume.name for volume in volumes}
     source = StandbyRecord(
@@ -199,13 +249,16 @@ def _transfer_disks(
     )
     state = failover.transfer_to_replica(state, vm, source, power)
     for volume in volumes:  # Unlike a replica, an old disk can be spread over several pools.
-        location = DiskLocation(pool=pools[volume.name], turn=volume.location.turn + 1)
+        pool, turn = pools[volume.name], volume.location.turn + 1
+        location = DiskLocation(pool=pool, is_shared=is_shared(state, pool), turn=turn)
         moved = replace(state.volumes[volume.name], file_location=location)
         state = replace(state, volumes=state.volumes.insert(volume.name, moved))
     # If the VM leaves before the return is complete, the node sets these volumes aside again.
     claimed = replace(old_disk, volumes=names, deleting=False, data_lost=UNSET)
     state = replace(state, old_disks=state.old_disks.insert(claimed.id, claimed))
     new = state.vms[vm.uuid]
+    if is_shared(state, pools[ROOT]):
+        new = replace(new, root_location=replace(new.location, is_shared=True))
     assert new.recovery, "a failover has begun"
     recovery = replace(
         new.recovery,

@@ -13,14 +13,14 @@ from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power
-from blixard.model.vm_recovery import BaseImage, RebuildVm
+from blixard.model.vm_recovery import BaseImage, OldDiskCause, RebuildVm
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.pools import ceph_clients
-from blixard.state.replication import former_roots, old_disks
+from blixard.state.replication import former_roots, old_disks, replaced_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import deletion_protection, generation_id, permits
 from blixard.state.vm.disk_damage import describe_damage, known_damage
@@ -41,7 +41,8 @@ def rebuild(state: ClusterState, command: c.Command, body: RebuildVm) -> tuple[C
     if not vm.rest:
         message = f"VM {vm.name} is {vm.state}: stop the VM before rebuilding it"
         raise Refused(Code.FAILED_PRECONDITION, message, reason=Reason.VM_NOT_STOPPED)
-    state = former_roots.with_root_only(state, old_disks.record_old_disk(state, vm, vm.node, ()))
+    kept = former_roots.with_root_only(state, old_disks.record_old_disk(state, vm, vm.node, ()))
+    state = replaced_disks.with_expiry(state, kept, OldDiskCause.REBUILD)
     state = vm_table.put(state, _awaiting_root_disk(generation_id.renewed(state, vm)))
     state = ceph_clients.after_migration(state, vm.uuid, vm.permit_epoch)
     base = BaseImage(image.key, image.format)

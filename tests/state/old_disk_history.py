@@ -8,7 +8,14 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.model.vm import VmSpec, VmState
-from blixard.model.vm_recovery import RebuildVm
+from blixard.model.vm_recovery import (
+    KeepOldDisk,
+    OldDiskCause,
+    OldDiskOrigin,
+    OldDiskRecord,
+    RebuildVm,
+    ReleaseReplica,
+)
 from tests.state.ha_history import Log
 
 _VM = "returner"
@@ -44,6 +51,7 @@ def append_old_disk_commands(entries: list[bytes]) -> None:
     log.accept(c.FinishRecovery(uuid=_VM, epoch=2, copy_at_ms=0), "h1")
     log.accept(c.DeleteOldDisk(id=_set_aside(log, "h2"), data_lost=True))
     _rebuild_and_return(log)
+    _keep_replaced_disks(log)
 
 
 def _rebuild_and_return(log: Log) -> None:
@@ -59,6 +67,24 @@ def _rebuild_and_return(log: Log) -> None:
     log.accept(c.ReturnToOldDisk(_VM, report_stopped(), key, starts=False))
     _set_aside(log, "h1")
     log.accept(c.FinishRecovery(uuid=_VM, epoch=4, copy_at_ms=0), "h1")
+
+
+def _keep_replaced_disks(log: Log) -> None:
+    vm = log.state.vms[_VM]
+    restored = OldDiskRecord(
+        id="0000cafe",
+        vm=_VM,
+        name=_VM,
+        node="h1",
+        at_ms=log.state.clock_ms,
+        paths=("/data/vms/old-0000cafe/root.qcow2",),
+        origin=OldDiskOrigin(log.state.clock_ms, {"": ""}, vm.image_sha256, vm.disk_bytes),
+        known_cause=OldDiskCause.RESTORE,
+    )
+    log.refuse(KeepOldDisk(old_disk=replace(restored, node="h2")), "h1")
+    log.refuse(KeepOldDisk(old_disk=replace(restored, known_cause=OldDiskCause.REPLICA)), "h1")
+    log.accept(KeepOldDisk(old_disk=restored), "h1")
+    log.accept(ReleaseReplica(uuid=_VM, id=restored.id), "h2")
 
 
 def _set_aside(log: Log, node: str) -> str:

@@ -279,13 +279,13 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
 
 @command(
     "vm backup restore",
-    prompt="Permanently replace the disks of VM {new_name} with backup {backup} of {name}",
+    prompt="Replace the disks of VM {new_name} with backup {backup} of {name}",
     prompt_if="replace",
     validate=lambda given: mapping(given["label"], "--label"),
     resolve_arguments=_resolve_backup,
     option_groups={
         "Target options": "--name --keep-identity --node --tenant --start",
-        "Replacement options": "--replace --host-is-off --from --yes",
+        "Replacement options": "--replace --discard-disks --host-is-off --from --yes",
         "Configuration options": "--network --label --labels --drop-label --no-labels "
         "--without-user-data",
     },
@@ -334,6 +334,14 @@ async def restore(
     keep_volumes: Annotated[
         bool,
         typer.Option("--keep-volumes", help="With --replace: leave the VM's volumes as they are."),
+    ] = False,
+    discard_disks: Annotated[
+        bool,
+        typer.Option(
+            "--discard-disks",
+            help="With --replace: delete the replaced disks permanently. Default: keep them for "
+            "seven days as an old disk.",
+        ),
     ] = False,
     without_user_data: Annotated[
         bool,
@@ -413,6 +421,7 @@ async def restore(
         "from_node": from_node,
         "keep_identity": keep_identity,
         "keep_volumes": keep_volumes,
+        "discard_disks": discard_disks,
         "live": live,
         "pool": pool,
         "without_user_data": without_user_data,

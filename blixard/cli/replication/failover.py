@@ -21,14 +21,14 @@ from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.syntax.validate import vm_name
 from blixard.model.vm import VmState, WaitCondition
-from blixard.model.vm_recovery import OldDisk
+from blixard.model.vm_recovery import OldDisk, OldDiskCause
 
 
 @command(
     "vm recover",
     option_groups={
         "Failed node options": "--from --all --host-is-off",
-        "Target options": "--node --old-disk --keep-disks --force",
+        "Target options": "--node --old-disk --tenant --keep-disks --force",
     },
 )
 async def recover(
@@ -56,12 +56,21 @@ async def recover(
             "the VM leaves become an old disk.",
         ),
     ] = "",
+    tenant: Annotated[
+        str,
+        typer.Option(
+            "--tenant",
+            metavar="TENANT",
+            help="With an old disk of the VM's former tenant: give its data to the VM's tenant, "
+            "which this option must name.",
+        ),
+    ] = "",
     keep_disks: Annotated[
         bool,
         typer.Option(
             "--keep-disks",
-            help="Do not fail over. Keep disks that have gone back in time, and give up the newer "
-            "data: the replicas are overwritten, and new backups rank above the existing ones.",
+            help="Do not fail over. Keep disks that have gone back in time. The newer replicas "
+            "become old disks, and new backups rank above the existing ones.",
         ),
     ] = False,
     host_is_off: Annotated[
@@ -113,7 +122,7 @@ async def recover(
     Any other VM needs a replica ('blixard vm update NAME --copies 1', beforehand), and loses the
     writes after the last replication. Any disks that remain on the old host are kept: see 'blixard
     vm old-disk list'. With --old-disk, the VM returns to such a disk, even from a healthy node.
-    That option also undoes 'blixard vm rebuild', and the volumes then keep their current data.
+    That option also undoes 'blixard vm rebuild' and a restore in place.
 
     For a VM with neither a shared pool nor a replica, use 'blixard vm backup restore'. For a VM on
     a healthy node, use 'blixard vm migrate'. See docs/guides/replication.md.
@@ -147,6 +156,7 @@ async def recover(
             dry_run=dry_run,
             old_disk=old_disk,
             keep_disks=keep_disks,
+            tenant=tenant,
         )
         if reply.vm is None or reply.recovery is None:
             return reply
@@ -251,15 +261,22 @@ def _table(disks: Sequence[OldDisk]) -> str:
             disk.node,
             disk.state.value
             + (" (split brain)" if disk.split_brain_at_ms else "")
-            + (f" (root disk from {disk.image or 'no image'})" if disk.root_only else ""),
+            + (f" ({_root_disk_note(disk)})" if disk.root_only else ""),
+            disk.cause.value,
             format_time(disk.at_ms),
+            format_time(disk.expires_at_ms) if disk.expires_at_ms else "never",
             format_bytes(disk.size_bytes) if disk.paths else "",
             " ".join(disk.paths),
         )
         for disk in disks
     )
-    headers = ("ID", "VM", "NODE", "STATE", "RECOVERED", "SIZE", "FILES")
+    headers = ("ID", "VM", "NODE", "STATE", "CAUSE", "SINCE", "EXPIRES", "SIZE", "FILES")
     return tenant_table(headers, rows, (disk.tenant for disk in disks))
+
+
+def _root_disk_note(disk: OldDisk) -> str:
+    has_other_image = disk.image or disk.cause is OldDiskCause.REBUILD
+    return f"root disk from {disk.image or 'no image'}" if has_other_image else "root disk"
 
 
 @command("vm old-disk delete", prompt="Permanently delete old disk {ids}")
@@ -279,7 +296,7 @@ async def delete(
 ) -> None:
     """Delete old disks.
 
-    An old disk is what a failover left on the VM's former node, or the root disk that a rebuild
+    An old disk is what a failover left on the VM's former node, or what a restore or a rebuild
     replaced. Any data that only the old disk has is lost permanently.
 
     Examples:

@@ -186,6 +186,7 @@ class VmBackupCalls(Calls):
         replace: bool = False,
         keep_identity: bool = False,
         keep_volumes: bool = False,
+        discard_disks: bool = False,
         live: bool = False,
         without_user_data: bool = False,
         networks: Sequence[str] = (),
@@ -213,6 +214,7 @@ class VmBackupCalls(Calls):
         The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
         omit; ``*`` omits all of them.
 
+        :param discard_disks: delete the replaced disks, instead of keeping them as an old disk.
         :param live: start the VM at once, and return while its disks are still being copied.
         :param pool: the storage pool for all disks.
         :param host_is_off: with `replace`, confirms that the VM's host is powered off. The VM is
@@ -229,6 +231,7 @@ class VmBackupCalls(Calls):
             replace=replace,
             keep_identity=keep_identity,
             keep_volumes=keep_volumes,
+            discard_disks=discard_disks,
             live=live,
             without_user_data=without_user_data,
             networks=tuple(networks),

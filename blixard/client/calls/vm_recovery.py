@@ -28,6 +28,7 @@ class VmRecoveryCalls(Calls):
         dry_run: bool = False,
         old_disk: str = "",
         keep_disks: bool = False,
+        tenant: str = "",
     ) -> r.RecoverVmReply:
         """Fail a VM over to its replica on `node`, or to its newest replica.
 
@@ -41,8 +42,9 @@ class VmRecoveryCalls(Calls):
         :param dry_run: only report what would be done, and which data would be lost.
         :param old_disk: the ID of an old disk to use instead of a replica. A reachable node first
             shuts the guest down. The disks that the VM leaves become an old disk.
-        :param keep_disks: fail nothing over, and accept the VM's rolled-back disks. Their data then
-            replaces the newer replicas.
+        :param keep_disks: fail nothing over, and accept the VM's rolled-back disks. The newer
+            replicas become old disks.
+        :param tenant: the VM's tenant, to give it the data in an old disk of a former tenant.
         """
         request = r.RecoverVmRequest(
             name=name,
@@ -53,6 +55,7 @@ class VmRecoveryCalls(Calls):
             dry_run=dry_run,
             old_disk=old_disk,
             keep_disks=keep_disks,
+            tenant=tenant,
         )
         time_limit = max(self._timeout, _FAILOVER_SECONDS)
         return await self._unary(request, r.RecoverVmReply, timeout_seconds=time_limit)

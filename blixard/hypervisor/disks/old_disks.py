@@ -14,7 +14,7 @@ from typing import NamedTuple
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host import live_disks, streaming_disk
 from blixard.hypervisor.host.files import file_errors, make_directory, remove_directory
-from blixard.hypervisor.host.layout import Layout, VmFiles
+from blixard.hypervisor.host.layout import DiskLayout, Layout, RbdLayout, VmFiles
 from blixard.model.errors import BlixardError, Code
 
 _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
@@ -27,8 +27,15 @@ class OldDisks(NamedTuple):
     size_bytes: int
 
 
+_NONE = OldDisks((), 0)
+
+
 def set_aside(
-    layouts: Sequence[Layout], key: str, uuid: str, volumes: Mapping[str, str]
+    layouts: Sequence[Layout],
+    key: str,
+    uuid: str,
+    volumes: Mapping[str, str],
+    elsewhere: OldDisks = _NONE,
 ) -> OldDisks:
     """Durably move a VM's disks to directories named after `key`. Safe to repeat after a crash.
 
@@ -36,8 +43,9 @@ def set_aside(
     disk in a storage pool also needs files from the data directory, such as the UEFI variables. If
     no disk is found, the other files are removed.
 
-    :param layouts: the data directory and the local pools.
+    :param layouts: the data directory and the pools.
     :param volumes: the name of each volume, by UUID.
+    :param elsewhere: the old disk's part that is not in the `layouts`.
     """
     files: list[Path] = []
     with file_errors("setting old disks aside"):
@@ -48,12 +56,13 @@ def set_aside(
             for volume, name in volumes.items():
                 _set_volume_aside(layout.volume(volume), kept_path(layout, key, name))
             files += [*sorted(vm_directory.glob("*")), *sorted(volume_directory.glob("*"))]
-        paths = tuple(str(path) for path in files if path.suffix == ".qcow2")
+        paths = tuple(str(path) for path in files if path.suffix == ".qcow2") + elsewhere.paths
         if not paths:
             for layout in layouts:
                 remove(layout, key)
-            return OldDisks((), 0)
-        return OldDisks(paths, sum(path.lstat().st_blocks for path in files) * _STAT_BLOCK_BYTES)
+            return _NONE
+        size_bytes = sum(path.lstat().st_blocks for path in files) * _STAT_BLOCK_BYTES
+        return OldDisks(paths, size_bytes + elsewhere.size_bytes)
 
 
 def _set_volume_aside(path: Path, kept: Path) -> None:
@@ -81,8 +90,10 @@ class ReturningDisk(NamedTuple):
         return self.layout.volume(self.uuid) if self.volume else self.layout.root_disk(self.uuid)
 
 
-def kept_path(layout: Layout, key: str, volume: str) -> Path:
+def kept_path(layout: DiskLayout, key: str, volume: str) -> Path:
     """Return the path that `set_aside` gives to a volume, or to the root disk if `volume` is ''."""
+    if isinstance(layout, RbdLayout):
+        return layout.volume(f"old-{key}-{volume}") if volume else layout.root_disk(f"old-{key}")
     vm_directory, volume_directory = layout.old_disk_directories(key)
     return volume_directory / f"{volume}.qcow2" if volume else VmFiles(vm_directory).disk
 
@@ -105,8 +116,9 @@ def put_back(
             if disk.volume:
                 _rename(kept_path(disk.layout, key, disk.volume), disk.path)
             else:
-                for layout in (disk.layout, layouts[0]):
-                    _rename(layout.old_disk_directories(key)[0], layout.vm(disk.uuid).directory)
+                kept = disk.layout.old_disk_directories(key)[0]
+                _rename(kept, disk.layout.vm(disk.uuid).directory)
+        _rename(layouts[0].old_disk_directories(key)[0], files.directory)
         _discard_interrupted_work(files)
         # Any other file of these disks is the unused copy of an interrupted move between pools.
         for layout in layouts:

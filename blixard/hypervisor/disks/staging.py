@@ -40,6 +40,7 @@ files must be kept while that command may still be applied, which is no longer t
 """
 _PREFIX, _VOLUME, _COMPLETE_MARKER = "restoring-", "volume-", "restored"
 _ROOT_MARKER, _KEEP_MARKER = "root.pool", "keep"
+_FORMER_MARKER = "former"
 _IMAGE_SUFFIX, _ROOT_IMAGE = ".image", "root"
 
 
@@ -164,6 +165,20 @@ class Staging:
     def allow_cleanup(self) -> None:
         """Let the files from `take_over` be removed once no record refers to them."""
         (self.files.directory / _KEEP_MARKER).unlink(missing_ok=True)
+
+    def forget_disks(self) -> None:
+        """Remove the markers from `take_over`, so that no cleanup follows them to the disks."""
+        volumes = map(self._volume_marker, self._volumes(self.files))
+        for marker in (self.files.directory / _ROOT_MARKER, *volumes):
+            marker.unlink(missing_ok=True)
+
+    def has_kept_former_disks(self) -> bool:
+        """Return whether `note_former_disks_kept` was called."""
+        return (self.files.directory / _FORMER_MARKER).exists()
+
+    def note_former_disks_kept(self) -> None:
+        """Record that any disk at the VM's paths now comes from this restore."""
+        write_private(self.files.directory / _FORMER_MARKER, b"")
 
     def was_handed_over(self, vm_files: VmFiles) -> bool:
         """Return whether the VM's directory came from this restore."""

@@ -35,10 +35,10 @@
           console.log-result*.json  see blixard.reconcile.vm.cloud_init_results
           nvram.fd             the UEFI variables; nvram-secure.fd with secure boot and its keys
           tpm.state            the initial TPM state, until the hypervisor has taken it over
-        old-<id>/              the files that a VM left here when it failed over to another node
+        old-<id>/              an old disk: the VM's directory before a failover or a restore
       volumes/
         <uuid>.qcow2           a volume, which outlives the VMs that it was attached to
-        old-<id>/<name>.qcow2  the volumes that a VM left here when it failed over
+        old-<id>/<name>.qcow2  the volumes of an old disk
       incoming/<uuid>          a migration's ID; see blixard.reconcile.migration.leftovers
       trash/<id>.json          an entry of the trash, whose data is renamed to trash-<id>-<name>
       standby/

@@ -8,6 +8,8 @@ A disk in an RBD pool has the path ``rbd:CEPH_POOL/IMAGE``, as in QEMU. If the p
     blixard-<id>-vm-restoring-<id>    a root disk that a restore is writing
     blixard-<id>-volume-<uuid>        a volume
     blixard-<id>-volume-<uuid>.draft  a volume that a restore is writing
+    blixard-<id>-vm-old-<x>           the root disk of an old disk
+    blixard-<id>-volume-old-<x>-<n>   the volume <n> of an old disk
     blixard-<id>-base-<sha256>        a base image, of which root disks are clones
     blixard-<id>-base-<sha256>.<x>    a base image that is being uploaded or removed
     <disk>.replaced-<x>               a disk that was replaced, and has snapshots or clients

@@ -104,8 +104,10 @@ from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
     FinishRecovery,
+    KeepOldDisk,
     RebuildVm,
     RecoverVm,
+    ReleaseReplica,
     ReportOldDisk,
     ReportSplitBrain,
     ReturnToOldDisk,
@@ -830,6 +832,8 @@ Body = (
     | RebuildVm
     | FinishRecovery
     | ReportOldDisk
+    | KeepOldDisk
+    | ReleaseReplica
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage

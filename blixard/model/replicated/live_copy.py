@@ -7,6 +7,7 @@ from msgspec import UNSET, UnsetType
 from blixard.model.base import Value
 from blixard.model.live_copy import LiveCopyStatus
 from blixard.model.vm import DiskSpec, NicSpec
+from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 
 
@@ -28,7 +29,8 @@ class LiveCopy(Value, frozen=True):
     """An unfinished copy of a VM's root disk and of the `volumes` with these names.
 
     Only the source of the copy's kind interprets `parameters`, which must not hold secrets.
-    `is_takeover` means that the VM existed before, on a host that is off.
+    `is_takeover` means that the VM existed before, on a host that is off. `former` is the old disk
+    that the replaced disks become when the copy is complete.
     """
 
     id: str
@@ -37,6 +39,7 @@ class LiveCopy(Value, frozen=True):
     volumes: tuple[str, ...] = ()
     replaced: ReplacedVm | None = None
     is_takeover: bool = False
+    former: OldDiskRecord | UnsetType = UNSET
 
     @property
     def replaced_id(self) -> str:

@@ -40,7 +40,7 @@ from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, Snap
 from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmState
-from blixard.model.vm_recovery import RecoveryRecord
+from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 
 LAUNCHES_FORGOTTEN_MS = 14 * 86_400_000
 """The count in a LaunchRecord restarts if no guest has started for this long."""
@@ -107,6 +107,9 @@ class Restoring(Value, frozen=True):
     and an operator has confirmed that this other host is off. It is UNSET otherwise (always UNSET
     before INTEGRITY_LEVEL). `in_pools` is True if the disks were written into their pools, and
     UNSET if all files are in the data directory.
+
+    `former` is the old disk that the replaced disks become. It has no paths yet. The rule plans
+    that old disk unless the request `discards_disks`.
     """
 
     id: str
@@ -116,6 +119,8 @@ class Restoring(Value, frozen=True):
     volumes: tuple[str, ...] = ()
     host_is_off: bool | UnsetType = UNSET
     in_pools: bool | UnsetType = UNSET
+    discards_disks: bool | UnsetType = UNSET
+    former: OldDiskRecord | UnsetType = UNSET
 
 
 class VmRecord(Value, frozen=True):
@@ -214,8 +219,10 @@ class VmRecord(Value, frozen=True):
     `unexamined` is True while the node has yet to look for the disks, after a state restore or an
     outage of their pool. It is UNSET otherwise (always UNSET before REPORT_CAUSES_LEVEL).
 
-    `root_epoch` is the epoch of the VM's last rebuild or return to another image. A replica of an
-    earlier epoch has a former root disk.
+    `root_epoch` is the epoch of the VM's last rebuild, restore or return to another image. A
+    replica of an earlier epoch has a former root disk.
+
+    `diverged_replicas` plans an old disk for each replica with writes that the VM's disks lack.
 
     `captures` lists the disks that have capture markers, and `rollback` the disks that have gone
     back in time. Both are always UNSET before ROLLBACKS_LEVEL.
@@ -284,6 +291,7 @@ class VmRecord(Value, frozen=True):
     root_epoch: int | UnsetType = UNSET
     captures: Captures | UnsetType = UNSET
     rollback: Rollback | UnsetType = UNSET
+    diverged_replicas: tuple[OldDiskRecord, ...] | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:
@@ -411,6 +419,10 @@ class VmRecord(Value, frozen=True):
     def has_former_root(self, replica: StandbyRecord) -> bool:
         """Return whether a complete replica has a root disk that the VM has replaced since."""
         return replica.is_whole and replica.epoch < (self.root_epoch or 0)
+
+    def diverged_replica_on(self, node: str) -> OldDiskRecord | None:
+        """Return the old disk that the replica on `node` must become, or None."""
+        return next((plan for plan in self.diverged_replicas or () if plan.node == node), None)
 
     def standby_on(self, node: str) -> StandbyRecord | None:
         """Return the VM's replica on `node`, or None."""

@@ -149,6 +149,8 @@ class RestoreVmRequest(Value, frozen=True):
 
     `keep_volumes` requires `replace`. The VM keeps its current volumes and their data.
 
+    The replaced disks become an old disk, unless `discard_disks` is set.
+
     With `live`, the call ends before the disks are copied, and `power` defaults to running.
     """
 
@@ -172,6 +174,7 @@ class RestoreVmRequest(Value, frozen=True):
     detach: bool = False
     keep_volumes: bool = False
     live: bool = False
+    discard_disks: bool = False
 
 
 class RestoreVmProgress(Value, frozen=True):

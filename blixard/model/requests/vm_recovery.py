@@ -42,10 +42,11 @@ class RecoverVmRequest(Value, frozen=True):
     `force` overrides the VM's placement constraints.
 
     `old_disk` is the ID of an old disk to use instead of a replica. A reachable node first shuts
-    the guest down. `force` then also accepts the risks to data that the refusal has named.
+    the guest down. `force` then also accepts the risks to data that the refusal has named. If the
+    old disk belongs to a former tenant, `tenant` must name the VM's tenant, which gets its data.
 
-    `keep_disks` fails nothing over. It accepts the VM's rolled-back disks, whose data then replaces
-    the newer replicas.
+    `keep_disks` fails nothing over. It accepts the VM's rolled-back disks, and the newer replicas
+    become old disks.
     """
 
     name: str = ""
@@ -56,6 +57,7 @@ class RecoverVmRequest(Value, frozen=True):
     dry_run: bool = False
     old_disk: str = ""
     keep_disks: bool = False
+    tenant: str = ""
 
 
 class RecoverVmReply(Value, frozen=True):

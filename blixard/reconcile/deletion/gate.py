@@ -6,19 +6,26 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from weakref import WeakValueDictionary
 
 import structlog
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import Body
+from blixard.model.replicated.descriptions import DataKind, DataRef
+from blixard.model.replicated.records import Outcome
 from blixard.model.trash import RefusalReason, TrashEntry, TrashKind, TrashState, describe_refusal
-from blixard.reconcile.deletion import evidence, rules
+from blixard.model.vm_recovery import KeepOldDisk, OldDiskRecord
+from blixard.reconcile.deletion import evidence, keeping, rules
 from blixard.reconcile.deletion.evidence import Findings
 from blixard.reconcile.deletion.guest_data import GuestData, is_current
 from blixard.reconcile.deletion.ports import GatePorts
 from blixard.reconcile.deletion.rules import Cause, Verdict
 from blixard.reconcile.deletion.trash import Trash
+from blixard.reconcile.outcomes import raise_if_refused
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.vm import retention
 
@@ -53,6 +60,9 @@ class DeletionGate:
         :raises BlixardError: if the data cannot be examined or moved.
         """
         async with self.lock(data):
+            vm = self.ports.state().vms.get(data.key)
+            if data.kind is TrashKind.REPLICA and vm and vm.diverged_replica_on(self.ports.node):
+                raise DeletionRefusedError(f"the replica of VM {vm.name} has yet to be set aside")
             result, findings = await self._decide(data, cause, ends_guest)
             earlier = self.trash.entry_in_place(data)
             if isinstance(result, RefusalReason):
@@ -69,6 +79,35 @@ class DeletionGate:
                 del self._refused_requests[earlier.id]
                 await self.trash.forget(earlier)
             return result
+
+    async def keep(
+        self,
+        plan: OldDiskRecord,
+        moves: Sequence[keeping.Move],
+        propose: Callable[[Body], Awaitable[Outcome]],
+        *,
+        required_pool: str = "",
+    ) -> None:
+        """Turn disks that are about to be replaced into the planned old disk. Safe to repeat.
+
+        The record precedes the renames, so that a crash leaves no disk that is in no list. Without
+        any disk, nothing is recorded or renamed. A pool that does not respond keeps its disks at
+        their paths, because a lost pool must not prevent a restore.
+
+        :param required_pool: a pool that must respond, because the caller overwrites its disks.
+        """
+        storage = self.ports.storage()
+        await self.ports.require_pool(required_pool)
+        moves = [m for m in moves if not await storage.pools.blocker({m.pool} - {required_pool})]
+        async with self.lock(GuestData(TrashKind.OLD_DISK, plan.id, ())):
+            old_disk = await keeping.complete_plan(self.ports, plan, moves)
+            if not old_disk.paths:
+                return
+            raise_if_refused(await propose(KeepOldDisk(old_disk=old_disk)))
+            with suppress(BlixardError):  # A rename also works on a full disk.
+                await storage.descriptions.before_change(DataRef(DataKind.OLD_DISK, plan.id))
+            await keeping.rename_all(self.ports, moves)
+        _log.info("kept replaced disks", vm=plan.name, id=plan.id, paths=old_disk.paths)
 
     def lock(self, data: GuestData) -> asyncio.Lock:
         """Return the lock under which the data's entries change."""

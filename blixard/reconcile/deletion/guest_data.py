@@ -84,10 +84,11 @@ def replica(paths: DiskPaths, uuid: str, directories: Iterable[Path]) -> GuestDa
 
 
 def old_disk(paths: DiskPaths, record: OldDiskRecord, layouts: Iterable[Layout]) -> GuestData:
-    """Return an old disk's directories."""
+    """Return an old disk's directories, and its RBD images except those in a deleted pool."""
     ref = DataRef(DataKind.OLD_DISK, record.id)
     directories = {path for layout in layouts for path in layout.old_disk_directories(record.id)}
-    parts = (Part(str(path), pool_of(paths, path), ref) for path in sorted(directories))
+    images = (Path(p) for p in record.paths if not is_file(p) and pool_of(paths, Path(p)))
+    parts = (Part(str(path), pool_of(paths, path), ref) for path in (*sorted(directories), *images))
     return GuestData(TrashKind.OLD_DISK, record.id, tuple(parts), record.name)
 
 

@@ -2,8 +2,8 @@
 
 The loop stops a guest that still runs under the old run permit and reports the split brain. The
 loop then moves the VM's disks to a separate directory ("sets them aside") and reports them. These
-old disks are removed only at an operator's request. A host that has been reinstalled reports which
-of its old disks no longer exist.
+old disks are removed when their deletion is recorded. A host that has been reinstalled reports
+which of its old disks no longer exist.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
@@ -18,24 +18,29 @@ from pathlib import Path
 
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import old_disks
 from blixard.hypervisor.host.files import file_errors
-from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.layout import Layout, is_file
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
-from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion import guest_data, keeping
 from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.replica_gate import remove_replica
+from blixard.reconcile.vm.old_disk_return import old_disk_layouts
 from blixard.reconcile.vm.plan import is_off
+from blixard.reconcile.vm.pool_files import images_to_keep
 from blixard.state.replication.last_copies import is_needed
+from blixard.state.replication.old_disk_contents import shared_pools
 
 _log = structlog.get_logger(__name__)
 
@@ -114,6 +119,9 @@ class OldDiskLoop:
     async def _forget_if_gone(self, old_disk: OldDiskRecord) -> None:
         """Remove the record of an old disk of which no file has survived a reinstallation."""
         ports, files = self._ports, [Path(path) for path in old_disk.paths]
+        if shared_pools(ports.state(), old_disk):  # These disks outlive a reinstallation.
+            self._found_after_join.add(old_disk.id)
+            return
         layouts = (self._layout, *await ports.pools.available_layouts())
         available = {
             path for layout in layouts for path in layout.old_disk_directories(old_disk.id)
@@ -181,8 +189,11 @@ class OldDiskLoop:
                     await ports.descriptions.before_change(DataRef(DataKind.VM, vm.uuid))
             await self._merge_changes(old_disk)
             await self._save_tpm_state(old_disk.vm)
+            shared = await self._set_shared_disks_aside(old_disk)
             kept = await in_thread(
-                partial(old_disks.set_aside, layouts, old_disk.id, old_disk.vm, old_disk.volumes)
+                partial(
+                    old_disks.set_aside, layouts, old_disk.id, old_disk.vm, old_disk.volumes, shared
+                )
             )
             rest = guest_data.vm_files(ports.pools.paths, old_disk.vm)
             await ports.gate.admit(rest, Cause.ORDERED, ends_guest=True)
@@ -192,6 +203,23 @@ class OldDiskLoop:
         await ports.propose(
             ReportOldDisk(id=old_disk.id, paths=kept.paths, size_bytes=kept.size_bytes)
         )
+
+    async def _set_shared_disks_aside(self, old_disk: OldDiskRecord) -> old_disks.OldDisks:
+        """Rename the shared disks that a return replaces, unless the VM has left with them."""
+        ports = self._ports
+        if not (pools := shared_pools(ports.state(), old_disk)):
+            return old_disks.OldDisks((), 0)
+        assert old_disk.origin, "only the origin names a shared pool"
+        names = {name for name in pools if not name or name in old_disk.volumes.values()}
+        part = replace(old_disk.origin, pools={name: pools[name] for name in sorted(names)})
+        moves = keeping.former_disks(ports.pools.paths, replace(old_disk, origin=part), old_disk.vm)
+        moves = [move for move in moves if move.pool]
+        await ports.read_index()
+        if (vm := ports.state().vms.get(old_disk.vm)) and vm.node == ports.node and vm.returning_to:
+            await keeping.rename_all(ports.gate.ports, moves)
+        renamed = [move._replace(source=move.target) for move in moves]
+        kept = await keeping.complete_plan(ports.gate.ports, old_disk, renamed)
+        return old_disks.OldDisks(kept.paths, kept.size_bytes)
 
     async def _require_recorded_pools(self, old_disk: OldDiskRecord) -> None:
         """Wait for the disks' pools, which a host that has joined again has yet to attach to."""
@@ -257,12 +285,16 @@ class OldDiskLoop:
             if old_disk.data_lost or not is_needed(self._ports.state(), old_disk):
                 break
         pools = self._ports.pools
-        required = await pools.require_local_layouts(old_disk.paths)
+        required = await old_disk_layouts(self._ports, old_disk)
         # Also clean the other available pools, because an interrupted disk move can leave a
         # directory there that contains no disk.
-        layouts = (self._layout, *required, *await pools.available_layouts())
+        layouts = (*required, *await pools.available_layouts())
         data = guest_data.old_disk(pools.paths, old_disk, layouts)
         await self._ports.gate.admit(data, Cause.ORDERED)
         for layout in layouts:
             await in_thread(partial(old_disks.remove, layout, old_disk.id))
+        for image in (part for part in data.parts if not is_file(part.path)):
+            await retire_copy(self._ports.backend, pools.paths, image.pool, image.path)
+            needed = images_to_keep(self._ports.state(), image.pool)
+            await self._ports.backend.storage(image.path).remove_unused_bases(image.path, needed)
         await self._ports.propose(ReportOldDisk(id=old_disk.id))

@@ -21,7 +21,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.live_copy import LiveCopy
 from blixard.model.replicated.records import VmRecord
 from blixard.model.volume import MIB
-from blixard.reconcile.deletion import guest_data
+from blixard.reconcile.deletion import guest_data, keeping
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_overlay
@@ -100,7 +100,7 @@ async def check_complete(ports: ReconcilePorts, vm: VmRecord, disks: Sequence[Pa
 
 
 async def clean_up(ports: ReconcilePorts, files: VmFiles, copy: LiveCopy) -> None:
-    """Remove the replaced files and the notes of a finished copy.
+    """Keep or remove the replaced files, and remove the notes of a finished copy.
 
     After a crash, the periodic cleanup of staging directories removes the replaced files.
     """
@@ -109,6 +109,11 @@ async def clean_up(ports: ReconcilePorts, files: VmFiles, copy: LiveCopy) -> Non
         for note in (files.copied_note, *map(files.copy_checkpoint, range(len(copy.volumes) + 1))):
             await in_thread(partial(note.unlink, missing_ok=True))
         replaced = Staging(files.directory.parent, copy.replaced_id)
+        if copy.former:
+            await in_thread(replaced.forget_disks)
+            name = replaced.files.directory.name
+            moves = keeping.former_disks(ports.pools.paths, copy.former, name)
+            await ports.gate.keep(copy.former, moves, ports.propose)
         staged = await in_thread(partial(replaced.paths, recorded))
         data = guest_data.staged_restore(ports.pools.paths, replaced.id, staged)
         await ports.gate.admit(data, Cause.ORDERED)

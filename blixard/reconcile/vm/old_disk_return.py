@@ -6,13 +6,17 @@ from functools import partial
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks import old_disks
+from blixard.hypervisor.host.layout import Layout, is_file
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
+from blixard.model.vm_recovery import OldDiskRecord
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.replication import unverified
+from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import disks_of
+from blixard.state.replication.old_disk_contents import shared_pools
 
 
 async def put_old_disk_back(ports: ReconcilePorts, vm: VmRecord) -> None:
@@ -30,14 +34,35 @@ async def put_old_disk_back(ports: ReconcilePorts, vm: VmRecord) -> None:
     if (old_disk := state.old_disks.get(key)) is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"the files of old disk {key} are gone")
     paths = ports.pools.paths
-    layouts = (paths.data, *await ports.pools.require_local_layouts(old_disk.paths))
+    layouts = await old_disk_layouts(ports, old_disk)
     files = paths.files(vm)
+    returning = [d for d in disks_of(state, vm) if not (old_disk.is_root_only and d.ref.volume)]
     disks = [
         old_disks.ReturningDisk(paths.layout(disk.location.pool), disk.ref.uuid, disk.ref.volume)
-        for disk in disks_of(state, vm)
-        if not (old_disk.is_root_only and disk.ref.volume)
+        for disk in returning
+        if is_file(paths.disk(disk))
     ]
     await ports.gate.admit(guest_data.old_disk(paths, old_disk, layouts), Cause.OVERWRITE)
+    for disk in returning:
+        if not is_file(path := str(paths.disk(disk))):
+            kept = old_disks.kept_path(paths.disk_layout(disk.location.pool), key, disk.ref.volume)
+            await ports.backend.storage(path).rename(str(kept), path)
     await in_thread(partial(old_disks.put_back, layouts, key, files, disks))
     await in_thread(partial(unverified.remove, files))
     await ports.backend.clear_history([str(disk.path) for disk in disks])
+
+
+async def old_disk_layouts(ports: ReconcilePorts, old_disk: OldDiskRecord) -> list[Layout]:
+    """Return the data directory, and the directory pools that hold files of an old disk.
+
+    :raises BlixardError: UNAVAILABLE unless all of the old disk's pools respond.
+    """
+    paths = ports.pools.paths
+    shared = sorted(set(shared_pools(paths.state, old_disk).values()))
+    if reason := await ports.pools.blocker(shared):
+        raise BlixardError(Code.UNAVAILABLE, reason)
+    return [
+        paths.data,
+        *await ports.pools.require_local_layouts(old_disk.paths),
+        *(paths.layout(pool) for pool in shared if capabilities_of(paths.state, pool).files),
+    ]

@@ -67,10 +67,10 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
     assert record.recovery, "a failover is in progress"
     note, copy_at_ms = None, record.recovery.copy_at_ms
     try:
-        if record.location.is_shared:
-            await take_over(ports, record)
-        elif record.returning_to:
+        if record.returning_to:
             await put_old_disk_back(ports, record)
+        elif record.location.is_shared:
+            await take_over(ports, record)
         else:
             async with ports.images.hold(record.image_sha256):
                 copy_at_ms = await _promote_with_progress(ports, record)

@@ -12,14 +12,16 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.images.blobs.empty_base import create_if_empty_base
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import VmRestored
-from blixard.model.replicated.records import VmRecord
-from blixard.reconcile.deletion import guest_data
+from blixard.model.replicated.records import Restoring, VmRecord
+from blixard.model.vm_recovery import OldDiskRecord
+from blixard.reconcile.deletion import guest_data, keeping
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.pools.foreign_snapshots import retire_copy
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.live_copy_files import copied_disks, keep_replaced_files
 from blixard.reconcile.vm.pool_files import images_to_keep
 from blixard.state.pools.disks import disks_of, root_disk
+from blixard.state.replication.old_disk_contents import disk_pools
 
 
 async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> None:
@@ -40,6 +42,9 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
             await ports.gate.admit(replaced, Cause.ORDERED, ends_guest=True)
             if record.live_copy:
                 await keep_replaced_files(ports, record, record.live_copy)
+            elif restoring.former and not await in_thread(staging.has_kept_former_disks):
+                await _keep_former_disks(ports, record, restoring.former)
+                await in_thread(staging.note_former_disks_kept)
             await ports.backend.undefine(record.uuid, str(files.directory))
             if staged := await in_thread(staging.root_image):
                 await _install_root_image(ports, record, staged)
@@ -56,9 +61,25 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
         await create_if_empty_base(ports.images.path(record.image_sha256))
         for disk in copied_disks(ports, record):
             await ports.backend.create_live_overlay(disk)
-    for uuid in () if record.live_copy else restoring.volumes:
+    for uuid in () if record.live_copy else _volumes_to_discard(ports, restoring):
         await ports.volumes.discard(uuid, with_shared=restoring.host_is_off is not True)
     await ports.propose(VmRestored(uuid=record.uuid))
+
+
+async def _keep_former_disks(ports: ReconcilePorts, vm: VmRecord, plan: OldDiskRecord) -> None:
+    await ports.gate.trash.remove_domain(vm.uuid)
+    moves = keeping.former_disks(ports.pools.paths, plan, vm.uuid)
+    # The restored root disk takes the path of the former one in its pool.
+    await ports.gate.keep(plan, moves, ports.propose, required_pool=vm.location.pool)
+
+
+def _volumes_to_discard(ports: ReconcilePorts, restoring: Restoring) -> list[str]:
+    """Omit a volume that could not be kept, because its pool may respond again at any time."""
+    if not restoring.former:
+        return list(restoring.volumes)
+    old_disk = ports.state().old_disks.get(restoring.former.id)
+    kept = disk_pools(ports.state(), old_disk) if old_disk else {}
+    return [uuid for uuid, name in restoring.former.volumes.items() if name in kept]
 
 
 async def _install_root_image(ports: ReconcilePorts, record: VmRecord, staged: str) -> None:

@@ -1,4 +1,4 @@
-"""Purges this node's deleted VMs when their retention ends, and removes the files of purged VMs."""
+"""Ends the retention of this node's deleted VMs and old disks, and removes purged VMs' files."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from blixard.aiokit.tasks import cancel_all
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm, RemoveDeletedVm
+from blixard.model.vm_recovery import DeleteOldDisk, OldDiskRecord
 from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.rules import Cause, must_wait
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.pool_files import remove_disk
 from blixard.state.pools.disks import retained_disk
+from blixard.state.replication.last_copies import is_needed
+from blixard.state.replication.old_disks import expiry_ms
 
 _log = structlog.get_logger(__name__)
 
@@ -57,7 +60,9 @@ class RetentionLoop:
 
     async def _watch_state(self) -> None:
         state = self._ports.state
-        async for _ in self._ports.watch(lambda: (state().deleted_vms, state().restore_pause)):
+        async for _ in self._ports.watch(
+            lambda: (state().deleted_vms, state().old_disks, state().restore_pause)
+        ):
             self._changed.set()
 
     async def _run(self) -> None:
@@ -67,6 +72,11 @@ class RetentionLoop:
                 await self._reconcile(deleted)
                 for deleted in self._ports.state().deleted_vms.values()
                 if deleted.vm.node == self._ports.node
+            ]
+            waits += [
+                await self._expire(old_disk)
+                for old_disk in self._ports.state().old_disks.values()
+                if old_disk.node == self._ports.node and expiry_ms(old_disk)
             ]
             await wait_for_event(self._changed, min(waits, default=None))
 
@@ -87,6 +97,17 @@ class RetentionLoop:
                 )
         except BlixardError as error:
             _log.warning("failed to purge a deleted VM, retrying", vm=vm.name, error=str(error))
+        return CHECK_SECONDS
+
+    async def _expire(self, old_disk: OldDiskRecord) -> float:
+        """Request the deletion of an expired old disk, unless its VM may need it."""
+        if (remaining_ms := expiry_ms(old_disk) - self._now_ms()) > 0:
+            return min(remaining_ms / 1000, CHECK_SECONDS)
+        if not (old_disk.deleting or old_disk.awaited or is_needed(self._ports.state(), old_disk)):
+            try:
+                await self._ports.propose(DeleteOldDisk(id=old_disk.id))
+            except BlixardError as error:
+                _log.warning("failed to expire an old disk", id=old_disk.id, error=str(error))
         return CHECK_SECONDS
 
     async def _remove(self, deleted: DeletedVmRecord) -> None:

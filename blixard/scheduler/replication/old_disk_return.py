@@ -65,15 +65,24 @@ def plan_return(
     force: bool = False,
     starts: bool | None = None,
     disk_loss: str = "",
+    tenant: str = "",
 ) -> ReturnPlan:
     """Plan the return to old disk `key`. Unless the host is off, the caller ends the guest.
 
     :param starts: whether to start the guest; None derives this from `state`. A caller that has
         stopped the guest passes the value of its earlier plan.
     :param disk_loss: the loss that the VM's node has reported, which the state may not show.
+    :param tenant: the tenant that gets the data; '' for the old disk's tenant.
     :raises BlixardError: if the return is impossible, or needs `force`.
     """
     old_disk = require_old_disk(state, vm, key)
+    if (tenant or old_disk.owner) != vm.owner:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} belongs to tenant {vm.owner}, and old disk {key} belongs to "
+            f"{old_disk.owner}: --tenant {vm.owner} gives the old disk's data to {vm.owner}",
+            field="tenant",
+        )
     pools = disk_pools(state, old_disk)
     if reason := (
         return_blocker(state, vm, old_disk, host_is_off=host_is_off)
@@ -135,8 +144,8 @@ def _data_risks(
         for replica in newest_replicas(state, vm):
             if replica.taken_at_ms > old_disk.data_at_ms:
                 yield (
-                    f"replication would overwrite the newer replica on {replica.node}, which may "
-                    f"be the only copy of its data ({risk})"
+                    f"the VM would lack the writes of the newer replica on {replica.node}, which "
+                    f"may be the only copy of its data ({risk})"
                 )
 
 

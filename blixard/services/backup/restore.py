@@ -39,7 +39,7 @@ from blixard.services.backup.operations import (
     progress_items,
     restore_record,
 )
-from blixard.services.backup.restore_files import RestoreWriter
+from blixard.services.backup.restore_files import ReplacedDisks, RestoreWriter
 from blixard.services.backup.restore_plan import RestorePlan
 from blixard.services.backup.selection import (
     damaged_backup_error,
@@ -57,7 +57,7 @@ from blixard.services.replication.fencing import Fence, fence_for_restore
 from blixard.services.views import records as views
 from blixard.services.vm.warnings import address_conflict_warnings
 from blixard.state.pools.ceph_clients import blocklisted_disks
-from blixard.state.pools.disks import access_blocker, disks_of
+from blixard.state.pools.disks import StoredDisk, access_blocker, disks_of
 
 
 class RestoreService:
@@ -85,6 +85,8 @@ class RestoreService:
         )
         if request.keep_volumes and (target is None or request.host_is_off):
             raise invalid("keep_volumes", "requires replace, and a VM on a reachable node")
+        if request.discard_disks and (not request.replace or request.host_is_off):
+            raise invalid("discard_disks", "requires replace, and a VM on a reachable node")
         ctx, backup, warnings, explanation = await select_backup(
             ctx,
             request.store,
@@ -154,6 +156,7 @@ class RestoreService:
                 steps.progress,
                 restore_plan.disk_pools,
                 steps.is_cancelled,
+                ReplacedDisks(_replaced_disks(node_ctx, planned_vm), request.discard_disks),
             )
             live = LiveRestore(ctx, restore_plan, handle, writer) if request.live else None
             await (live.check(thorough=request.dry_run) if live else writer.check())
@@ -291,6 +294,15 @@ async def _decrypt_user_data(
             field="without_user_data",
         )
     return box.open(sealed, user_data_of(manifest.backup.uuid))
+
+
+def _replaced_disks(node_ctx: NodeContext, planned_vm: VmRecord) -> list[StoredDisk]:
+    """Return the disks of this node that the restore replaces."""
+    old = node_ctx.state.vms.get(planned_vm.uuid)
+    if old is None or old.node != node_ctx.node or not planned_vm.restoring:
+        return []
+    uuids = {old.uuid, *planned_vm.restoring.volumes}
+    return [disk for disk in disks_of(node_ctx.state, old) if disk.ref.uuid in uuids]
 
 
 async def _check_replaced_disks(node_ctx: NodeContext, planned_vm: VmRecord) -> None:

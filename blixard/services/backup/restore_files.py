@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -57,9 +58,18 @@ from blixard.services.staging.restore_staging import (
     run_file_io,
     stage_restore,
 )
+from blixard.state.pools.disks import StoredDisk, is_shared
+from blixard.state.replication.old_disk_contents import disk_pools
 
 _CONCURRENT_WRITES = 8
 """Writes per batch. Each of the many short runs of zeros is a round trip to Ceph."""
+
+
+class ReplacedDisks(NamedTuple):
+    """The disks that a restore replaces, and whether it deletes them instead of keeping them."""
+
+    disks: Sequence[StoredDisk] = ()
+    are_discarded: bool = False
 
 
 class RestoreWriter:
@@ -80,7 +90,9 @@ class RestoreWriter:
         progress: ProgressListener,
         pools: Sequence[str],
         is_cancelled: Callable[[], bool] | None = None,
+        replaced: ReplacedDisks | None = None,
     ) -> None:
+        self._replaced = replaced or ReplacedDisks()
         self._node_ctx, self._handle, self._body, self._progress = node_ctx, handle, body, progress
         self._done_bytes = self._total_bytes = 0
         self._pools, self._paths = pools, node_ctx.disk_paths
@@ -150,14 +162,34 @@ class RestoreWriter:
     async def _data_bytes(self, content: StoredContent) -> int:
         return await self._handle.run(lambda _: self._reader.data_bytes(content))
 
-    async def _free_bytes(self, pool: str) -> int:
-        """Return a pool's free space above its reserve."""
+    async def _free_bytes(self, pool: str, *, discarding: bool = False) -> int:
+        """Return a pool's free space above its reserve.
+
+        :param discarding: the replaced disks are deleted afterwards, which refills the reserve.
+        """
         state, node = self._paths.state, self._node_ctx.node
         if self._has_files(pool):
             free = await run_file_io(partial(free_bytes, self._paths.layout(pool).vms))
         else:
             free = state.pools[pool].reports[node].free_mib * MIB
-        return max(free - await reserve_bytes(self._paths, pool), 0)
+        reserve = await reserve_bytes(self._paths, pool)
+        for disk in self._replaced.disks if discarding else ():
+            if disk.location.pool == pool:
+                path = str(self._paths.disk(disk))
+                reserve -= await self._node_ctx.hypervisor().storage(path).used_bytes(path)
+        return max(free - max(reserve, 0), 0)
+
+    async def _ways_to_make_room(self, pool: str, needed_bytes: int) -> str:
+        """Name the data that the caller can give up, as further alternatives of a remedy."""
+        state, node, ways = self._paths.state, self._node_ctx.node, ""
+        if any(
+            pool in disk_pools(state, old).values() and (old.node == node or is_shared(state, pool))
+            for old in state.old_disks.values()
+        ):
+            ways += ", or delete old disks that 'blixard vm old-disk list' shows"
+        if needed_bytes <= await self._free_bytes(pool, discarding=True):
+            ways += ", or give up the VM's current disks with --discard-disks"
+        return ways
 
     def _has_files(self, pool: str) -> bool:
         record = self._paths.state.pools.get(pool)
@@ -171,7 +203,8 @@ class RestoreWriter:
     async def _check_space(
         self, pool: str, needed_bytes: int, interrupted: Sequence[tuple[Staging, Journal]]
     ) -> None:
-        storage, free = await self._storage(pool), await self._free_bytes(pool)
+        storage = await self._storage(pool)
+        free = await self._free_bytes(pool, discarding=self._replaced.are_discarded)
         claimed = current_job().claim(storage, needed_bytes, free)
         for staging, journal in interrupted:
             if needed_bytes + claimed > free and pool in journal.bytes_by_pool:
@@ -183,6 +216,7 @@ class RestoreWriter:
         if needed_bytes + claimed > free:
             reserve = await reserve_bytes(self._paths, pool)
             remedy = "choose another node or pool"
+            remedy += await self._ways_to_make_room(pool, needed_bytes + claimed)
             if claimed:
                 remedy += f", or wait for the running jobs, which need {format_bytes(claimed)} more"
             if reserve:

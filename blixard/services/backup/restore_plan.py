@@ -156,6 +156,7 @@ class RestorePlan:
                 volumes=replaced_volumes,
                 host_is_off=UNSET if fenced_vm is None else True,
                 in_pools=any(self.disk_pools) or UNSET,
+                discards_disks=self._request.discard_disks or UNSET,
             ),
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)

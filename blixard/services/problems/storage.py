@@ -11,7 +11,7 @@ from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
-from blixard.model.vm_recovery import OldDiskRecord
+from blixard.model.vm_recovery import OldDiskCause, OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
@@ -20,7 +20,7 @@ from blixard.state.liveness import unreachable_since
 from blixard.state.pools import disks, fencing
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
-from blixard.state.replication.old_disks import disks_using_space
+from blixard.state.replication.old_disks import disks_using_space, expiry_ms
 from blixard.state.replication.split_brains import TWO_WRITERS
 from blixard.state.vm import empty_pools
 
@@ -176,7 +176,7 @@ def damaged_images(facts: Facts) -> Iterator[Problem]:
 
 
 def old_disks(facts: Facts) -> Iterator[Problem]:
-    """Report the disks that failovers have left behind, once their nodes have found them."""
+    """Report the old disks, once their nodes have found them."""
     for disk in disks_using_space(facts.state):
         if disk.split_brain_at_ms is not UNSET:
             kind, severity = ProblemKind.SPLIT_BRAIN, Severity.CRITICAL
@@ -189,9 +189,12 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             detail = f"old disk {disk.id} on {disk.node} may have writes that the VM lacks"
         elif not (disk.awaited or disk.deleting):
             kind, severity = ProblemKind.OLD_DISK, Severity.INFO
-            cause = "rebuild" if disk.is_root_only else "failover"
-            summary = f"a {cause} left an old disk of VM {disk.name} on {disk.node}"
+            summary = f"a {disk.cause} left an old disk of VM {disk.name} on {disk.node}"
+            if disk.cause is OldDiskCause.REPLICA:
+                summary = f"an old disk on {disk.node} has writes that VM {disk.name} lacks"
             detail = f"the files use {format_bytes(disk.size_bytes)}"
+            if at_ms := expiry_ms(disk):
+                detail += f" until {datetime.fromtimestamp(at_ms / 1000, UTC):%Y-%m-%d %H:%M} UTC"
         else:
             continue
         yield Problem(
@@ -221,11 +224,11 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     vm = state.vms.get(disk.vm)
     if is_needed(state, disk) or (vm and disks_at_risk_reason(state, vm)):
         return "keep the old disk until the VM's current disks are known to be intact"
-    if disk.is_root_only:
+    if disk.cause is not OldDiskCause.FAILOVER:
         undo = f". To return to the disk instead, recover the VM with --old-disk {disk.id}"
         return (
             f"if the VM will not return to this disk, run 'blixard vm old-disk delete {disk.id}'"
-            + (undo if vm and not disk.is_damaged else "")
+            + (undo if vm and ROOT in disk_pools(state, disk) and not disk.is_damaged else "")
         )
     remedy = (
         "save the data that you need from the files in 'blixard vm old-disk list', then run "

@@ -116,11 +116,11 @@ async def _old_disk_problem(node_ctx: NodeContext, vm: VmRecord, key: str) -> st
     for disk in disks_of(state, vm):
         if (name := disk.ref.volume) not in pools:
             continue
-        path = kept_path(node_ctx.disk_paths.layout(pools[name]), key, name)
+        path = kept_path(node_ctx.disk_paths.disk_layout(pools[name]), key, name)
         # Until a switch from a streamed base image is complete, `path` may be a partial copy.
         if not name and await in_thread((streaming := VmFiles(path.parent).streaming_disk).exists):
             path = streaming
-        if not await in_thread(partial(_is_present, path)):
+        if not await _exists(node_ctx, path):
             return f"on {node_ctx.node}, {path} is missing"
         base = "" if name else str(node_ctx.images.path(sha256))
         if problem := await backend.check_disk(str(path), base_path=base):
@@ -131,6 +131,12 @@ async def _old_disk_problem(node_ctx: NodeContext, vm: VmRecord, key: str) -> st
         ):
             return f"volume {name} has {size_mib} MiB in old disk {key}: grow the volume first"
     return ""
+
+
+async def _exists(node_ctx: NodeContext, path: Path) -> bool:
+    if is_file(path):
+        return await in_thread(partial(_is_present, path))
+    return await node_ctx.hypervisor().storage(str(path)).exists(str(path))
 
 
 def _disk_files(node_ctx: NodeContext, vm: VmRecord) -> Iterator[tuple[str, Path]]:

@@ -55,6 +55,7 @@ async def return_vm(
             force=request.force,
             starts=starts,
             disk_loss=disk_loss or "",
+            tenant=request.tenant,
         )
         notes = summary.notes
         if host_is_off and not request.host_is_off:

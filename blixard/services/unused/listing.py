@@ -28,6 +28,7 @@ from blixard.state.pools.orphans import recorded_disks
 from blixard.state.recovery.volume_records import substitute_name
 from blixard.state.replication.last_copies import is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
+from blixard.state.replication.old_disks import describe_origin
 
 _SUBJECTS = {DataKind.VM: "root disk", DataKind.VOLUME: "volume", DataKind.REPLICA: "replica"}
 _Described = tuple[UnrecordedData, Description | None]
@@ -110,7 +111,7 @@ def _old_disks(paths: DiskPaths) -> Iterator[UnusedData]:
             node=disk.node,
             paths=disk.paths,
             size_bytes=disk.size_bytes,
-            origin=f"VM {disk.name} before a {'rebuild' if disk.is_root_only else 'recovery'}",
+            origin=describe_origin(disk),
             restore_command=restore,
             delete_command=delete,
             note=note,

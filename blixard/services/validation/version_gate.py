@@ -160,7 +160,10 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
 
 NEW_METHODS: frozenset[str] = frozenset()
 """The keys of the methods that the last release lacks. Emptied after each release."""
-NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {}
+NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    r.RecoverVmRequest: frozenset({"tenant"}),
+    r.RestoreVmRequest: frozenset({"discard_disks"}),
+}
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 
 SERVED_DURING_JOINT_UPGRADE = frozenset(

@@ -23,7 +23,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken
 from blixard.model.tenant import DEFAULT, OWNERSHIP_LEVEL, SHARED, stored
 from blixard.model.vm import DiskSpec
-from blixard.model.vm_recovery import RebuildVm
+from blixard.model.vm_recovery import OldDiskCause, RebuildVm
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.state.backup import restores
 from blixard.state.backup.live_copies import replaced_record
@@ -155,7 +155,9 @@ def _cancellation_mib(state: ClusterState, vm: VmRecord) -> int:
 def _former_roots_mib(state: ClusterState, tenant: str) -> int:
     """Return the size of the root disks that a tenant's rebuilds have left on the nodes."""
     disks = (
-        disk for disk in state.old_disks.values() if disk.is_root_only and disk.owner == tenant
+        disk
+        for disk in state.old_disks.values()
+        if disk.cause is OldDiskCause.REBUILD and disk.owner == tenant
     )
     return sum(_ceil_mib(disk.origin.disk_bytes) for disk in disks if disk.origin)
 

@@ -10,6 +10,7 @@ from blixard.state import audit_descriptions
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
+from blixard.state.replication import replaced_disks
 from blixard.state.vm import lifecycle as vms
 
 
@@ -22,7 +23,7 @@ def import_vm(
     """
     exists = body.image.key in state.images
     image = replace(body.image, tenant=UNSET) if exists else body.image
-    old = restores.replaced_vm(state, body)
+    before, old = state, restores.replaced_vm(state, body)
     state = restores.remove_replaced_vm(state, body)
     if body.vm.image:
         state, _ = images.put(state, command, c.PutImage(image=image))
@@ -36,7 +37,9 @@ def import_vm(
             volumes=tuple(replace(volume, file_location=UNSET) for volume in body.volumes),
         )
     state, key = vms.create(state, command, creation)
-    return (state if old is None else restores.inherit_revisions(state, old)), key
+    if old is None:
+        return state, key
+    return replaced_disks.after_restore(before, restores.inherit_revisions(state, old), old), key
 
 
 def audit_fields(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple[str, ...]:

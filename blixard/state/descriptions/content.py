@@ -29,7 +29,7 @@ VOLATILE_VM_FIELDS = frozenset(
         *("revision", "report", "since_ms", "live_change", "awaited_addresses", "unexamined"),
         *("standbys", "recovery", "recent_backups", "root_disk_created", "crash"),
         *("armed_epoch", "failover_ages_ms", "handover", "failover_attempt", "ceph_clients"),
-        *("deleting", "retention_seconds", "live_copy", "captures"),
+        *("deleting", "retention_seconds", "live_copy", "captures", "diverged_replicas"),
     }
 )
 """The fields of `VmRecord` that `has_same_records` ignores."""

@@ -23,11 +23,6 @@ def with_new_root(
 
     The VM's old disks remember the former image, and its replicas become invalid.
     """
-    table, former = state.old_disks, BaseImage(old.image, old.image_format)
-    for disk in state.old_disks.values():
-        origin = disk.origin if disk.vm == old.uuid else UNSET
-        if origin and not origin.image and origin.image_sha256 == old.image_sha256:
-            table = table.insert(disk.id, replace(disk, origin=replace(origin, image=former)))
     vm = state.vms[old.uuid]
     vm = replace(
         vm,
@@ -38,7 +33,17 @@ def with_new_root(
         standbys=UNSET,
         root_epoch=vm.permit_epoch,
     )
-    return vm_table.put(replace(state, old_disks=table), vm)
+    return vm_table.put(with_image_remembered(state, old), vm)
+
+
+def with_image_remembered(state: ClusterState, old: VmRecord) -> ClusterState:
+    """Name the image of `old` in the old disks that are based on that image."""
+    table, former = state.old_disks, BaseImage(old.image, old.image_format)
+    for disk in state.old_disks.values():
+        origin = disk.origin if disk.vm == old.uuid else UNSET
+        if origin and not origin.image and origin.image_sha256 == old.image_sha256:
+            table = table.insert(disk.id, replace(disk, origin=replace(origin, image=former)))
+    return replace(state, old_disks=table)
 
 
 def with_root_only(before: ClusterState, after: ClusterState) -> ClusterState:

@@ -1,8 +1,8 @@
 """Rules for old disks: the files that a VM left on its previous node in a failover.
 
-The node moves those files out of the VM's paths ("sets them aside"). Old disks are kept until an
-operator deletes them. Their records outlive the VM and the node's membership, because a node that
-joins again still has the files.
+The node moves those files out of the VM's paths ("sets them aside"). Old disks are kept until
+they expire or an operator deletes them. Their records outlive the VM and the node's membership,
+because a node that joins again still has the files.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from blixard.model.vm_recovery import (
     OLD_DISK_RETURN_LEVEL,
     SHARED_SPLIT_BRAIN_LEVEL,
     DeleteOldDisk,
+    OldDiskCause,
     OldDiskOrigin,
     OldDiskRecord,
     OldDiskState,
@@ -62,20 +63,24 @@ def record_old_disk(
             if has_begun
             else state
         )
-    key = f"{vm.uuid} {node} {vm.permit_epoch} {state.clock_ms}"
-    while (key := hashlib.sha256(key.encode()).hexdigest()[:ID_CHARACTERS]) in state.old_disks:
-        pass
     record = OldDiskRecord(
-        id=key,
+        id=unused_id(state, f"{vm.uuid} {node} {vm.permit_epoch} {state.clock_ms}"),
         vm=vm.uuid,
         name=vm.name,
         node=node,
         at_ms=state.clock_ms,
         volumes={uuid: f"replaced-{uuid}" for uuid in _replaced_volumes(state, vm)} | names,
         tenant=vm.tenant,
-        origin=_origin(state, vm) if state.level >= OLD_DISK_RETURN_LEVEL else UNSET,
+        origin=origin_of(state, vm) if state.level >= OLD_DISK_RETURN_LEVEL else UNSET,
     )
     return _put(state, record)
+
+
+def unused_id(state: ClusterState, key: str) -> str:
+    """Derive the ID of a new old disk from a text."""
+    while (key := hashlib.sha256(key.encode()).hexdigest()[:ID_CHARACTERS]) in state.old_disks:
+        pass
+    return key
 
 
 def _replaced_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
@@ -94,10 +99,13 @@ def _with_volumes(
     locations = {name: state.volumes[name].location for name in names.values()}
     pools = {name: place.pool for name, place in locations.items() if not place.is_shared}
     origin = replace(old_disk.origin, pools=old_disk.origin.pools | pools, is_root_only=UNSET)
+    # The volumes have writes that no request has given up.
+    old_disk = replace(old_disk, known_cause=UNSET, expires_at_ms=UNSET)
     return replace(old_disk, volumes=names, origin=origin, deleting=False, data_lost=UNSET)
 
 
-def _origin(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
+def origin_of(state: ClusterState, vm: VmRecord) -> OldDiskOrigin:
+    """Return what is known about the VM's local disks."""
     data_at_ms = unreachable_since(state, vm.node) or state.clock_ms
     # A replica is never newer than its source, whatever the clocks of the nodes say.
     data_at_ms = max(data_at_ms, 0, *(replica.taken_at_ms for replica in vm.kept_standbys))
@@ -164,6 +172,19 @@ def state_of(state: ClusterState, old_disk: OldDiskRecord) -> OldDiskState:
     if old_disk.deleting:
         return OldDiskState.DELETING
     return OldDiskState.AWAITED if old_disk.awaited else OldDiskState.KEPT
+
+
+def expiry_ms(old_disk: OldDiskRecord) -> int:
+    """Return when an old disk is deleted, or 0. No request has given up a split brain's writes."""
+    return 0 if old_disk.split_brain_at_ms else old_disk.expires_at_ms or 0
+
+
+def describe_origin(old_disk: OldDiskRecord) -> str:
+    """Return what the old disk was, as a noun phrase."""
+    if old_disk.cause is OldDiskCause.REPLICA:
+        return f"a replica of VM {old_disk.name} with writes that the VM lacks"
+    event = "recovery" if old_disk.cause is OldDiskCause.FAILOVER else old_disk.cause
+    return f"VM {old_disk.name} before a {event}"
 
 
 def disks_using_space(state: ClusterState) -> list[OldDiskRecord]:

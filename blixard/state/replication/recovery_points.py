@@ -10,12 +10,13 @@ from msgspec import UNSET
 from blixard.model.recovery_point import PointKind, PointVerdict, RecoveryPoint, rank_points
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
-from blixard.model.vm_recovery import OldDiskRecord
+from blixard.model.vm_recovery import OldDiskCause, OldDiskRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.replication import former_roots
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_being_removed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
+from blixard.state.replication.old_disks import describe_origin
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.lost_disks import lost_disks
 from blixard.state.vm.rollbacks import rolled_back_disks
@@ -82,7 +83,9 @@ def _old_disk_point(state: ClusterState, vm: VmRecord, old_disk: OldDiskRecord) 
     if not problem and old_disk.awaited:
         problem = f"node {old_disk.node} has not reported its files yet"
     verdict, note = PointVerdict.UNCHECKED, ""
-    if old_disk.is_root_only and old_disk.origin and old_disk.origin.image:
+    if old_disk.cause in {OldDiskCause.RESTORE, OldDiskCause.REPLICA}:
+        note = describe_origin(old_disk)
+    elif old_disk.is_root_only and old_disk.origin and old_disk.origin.image:
         note = f"the former root disk, based on {old_disk.origin.image.key or 'no image'}"
     if not old_disk.awaited and ROOT not in disk_pools(state, old_disk):
         verdict, note = PointVerdict.DAMAGED, "the root disk is missing"

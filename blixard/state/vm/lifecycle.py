@@ -32,6 +32,7 @@ from blixard.state.network import usage as networks
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
 from blixard.state.pools.disks import after_new_request
+from blixard.state.replication import replaced_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import (
     addresses,
@@ -323,7 +324,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleRes
     vm = permits.require_vm(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
-    state = _without_temporary_volumes(state, vm)
+    state = replaced_disks.after_purge(_without_temporary_volumes(state, vm), vm)
     return vm_table.remove(clones.release_cloned_volumes(state, vm, deleting=True), vm), vm.uuid
 
 

@@ -28,6 +28,7 @@ from blixard.model.vm import Power, SnapshotState
 from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL, RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.replication import replaced_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 from blixard.state.vm.verification import lasting_verdict
@@ -133,6 +134,7 @@ def at_rest(vm: VmRecord, level: int) -> VmRecord:
         moving=UNSET,
         clone_target=UNSET,
         standbys=UNSET,
+        diverged_replicas=UNSET,
         recovery=UNSET,
         armed_epoch=UNSET,
         crash=UNSET,
@@ -194,7 +196,7 @@ def remove(state: ClusterState, command: c.Command, body: RemoveDeletedVm) -> Ru
     deleted = state.deleted_vms.get(body.uuid)
     if deleted is None or not deleted.purging:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {body.uuid} is not being purged")
-    return without_record(state, body.uuid), body.uuid
+    return without_record(replaced_disks.after_purge(state, deleted.vm), body.uuid), body.uuid
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:

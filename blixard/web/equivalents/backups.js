@@ -119,14 +119,14 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
 /** @type {Mapping} */
 function restore(request) {
   const { name, backup, store, node, new_name, replace, keep_identity, without_user_data, networks, tenant } = request;
-  const { new_labels, drop_labels = [], host_is_off, from_node, pool, keep_volumes } = request;
+  const { new_labels, drop_labels = [], host_is_off, from_node, pool, keep_volumes, discard_disks } = request;
   const shared = { store, node, pool, tenant, replace, start: request.power === "running", live: request.live };
   const dropsAll = drop_labels.includes("*");
   return {
     task: task("Restore", name, "backup", {
       ...{ name, state: "restored" },
       ...nonEmpty({ backup: backup && [backup], new_name, ...shared, keep_identity, without_user_data, networks }),
-      ...nonEmpty({ new_labels, drop_labels, host_is_off, from_node, keep_volumes }),
+      ...nonEmpty({ new_labels, drop_labels, host_is_off, from_node, keep_volumes, discard_disks }),
     }),
     commands: [
       command("vm backup restore", backup ? [name, backup] : [name], {
@@ -135,6 +135,7 @@ function restore(request) {
           ...shared,
           "keep-identity": keep_identity,
           "keep-volumes": keep_volumes,
+          "discard-disks": discard_disks,
           "without-user-data": without_user_data,
         }),
         ...nonEmpty({ network: networks, label: pairs(new_labels), "drop-label": !dropsAll && drop_labels }),

@@ -136,11 +136,11 @@ export const VM_MAPPINGS = {
     };
   },
 
-  "VmService/RecoverVm": ({ name, from_node, node, old_disk, keep_disks, host_is_off, force }) => ({
+  "VmService/RecoverVm": ({ name, from_node, node, old_disk, tenant, keep_disks, host_is_off, force }) => ({
     task: task(keep_disks ? "Keep the older disks of" : "Fail over", name, "vm_recover", {
       name,
       from_node,
-      ...nonEmpty({ node, old_disk, keep_disks, host_is_off, force }),
+      ...nonEmpty({ node, old_disk, tenant, keep_disks, host_is_off, force }),
     }),
     commands: [
       bulkCommand(
@@ -150,6 +150,7 @@ export const VM_MAPPINGS = {
           from: from_node,
           node,
           "old-disk": old_disk,
+          tenant,
           "keep-disks": keep_disks,
           "host-is-off": host_is_off,
           force,

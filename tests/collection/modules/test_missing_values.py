@@ -77,7 +77,7 @@ HARMLESS = {
     "VM_EXEC": "argv shell stdin env",
     "VM_IMPORT": "root_disk vcpus memory disk",
     "VM_INFO": "usage",
-    "VM_RECOVER": "name all from_node keep_disks",
+    "VM_RECOVER": "name all from_node keep_disks tenant",
     "VM_SNAPSHOT": "snapshot keep description",
     "VOLUME": "size pool",
     "VMS": "selector",
@@ -85,7 +85,8 @@ HARMLESS = {
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
-    "direction disk_only every exec_timeout fail_fast format full host_address host_is_off include "
+    "direction discard_disks disk_only every exec_timeout fail_fast format full host_address "
+    "host_is_off include "
     "include_inactive include_witness insecure keep_identity leader limit live moves "
     "lock_timeout quorum skip_if "
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 GATE_CALLS = {
     *("gate.admit", "admit_deletion", "admit_overwrite", "admit_replica", "admit_incoming"),
-    "admit_stale_restore",
+    *("admit_stale_restore", "gate.keep"),
 }
 
 OPERATIONS = {
@@ -123,13 +123,14 @@ EXEMPT = {
         hypervisor/host/streaming_disk:commit
         hypervisor/libvirt/migration/changes:_remove_split_files
         hypervisor/libvirt/domain/tpm_state:prepare replication/index:remove_unreferenced
-        replication/promotion:_move_file
+        replication/promotion:move_file
     """,
     "renames to an unused path": """
         hypervisor/disks/old_disks:_rename hypervisor/disks/staging:take_over
         hypervisor/host/live_disks:publish_draft,withdraw_unmerged
         hypervisor/storage/directory:_rename hypervisor/storage/rbd:rename
         services/staging/staged_images:finish_images services/unused/adoption:_move
+        reconcile/deletion/keeping:rename_all reconcile/vm/old_disk_return:put_old_disk_back
     """,
     "removes a base image without clones, which is a cache of the image store": """
         hypervisor/storage/rbd_bases:_remove
@@ -152,7 +153,8 @@ EXEMPT = {
         hypervisor/libvirt/checkpoints/rbd_checkpoints:drop,_drop_outdated
     """,
     "touches no guest data": """
-        hypervisor/disks/staging:allow_cleanup hypervisor/fake/backend:_remove_definition
+        hypervisor/disks/staging:allow_cleanup,forget_disks
+        hypervisor/fake/backend:_remove_definition
         hypervisor/fake/live_copy:_merge hypervisor/fake/migration:_tear_down,_send_offline
         hypervisor/fake/store:remove hypervisor/fake/streaming:_end_streaming
         hypervisor/host/console_boot:mark_boot hypervisor/host/description_files:save

@@ -142,7 +142,7 @@ def test_tables_refer_to_code_that_asks_the_gate() -> None:
     asking = {
         f.name for _, f in all_functions() if f.name in GATE_CALLS and first_gate_line(f) < 1e9
     }
-    assert asking == GATE_CALLS - {"gate.admit"}
+    assert asking == GATE_CALLS - {"gate.admit", "gate.keep"}
     assert MECHANISMS.keys() <= OPERATIONS
 
 

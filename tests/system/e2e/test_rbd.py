@@ -19,6 +19,7 @@ from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
+from blixard.model.pool import PoolSpec
 from blixard.model.problem import ProblemKind
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from blixard.services.staging.restore_journal import find_journals
@@ -290,3 +291,50 @@ def test_an_operators_snapshots_are_not_destroyed(site: Site) -> None:
     client.update_vm(VmSpec(name=name, pool=""), update_mask=["pool"])
     wait_until(lambda: "Blixard (nightly)" in repr(client.vm(name)), "the move fails", SECONDS)
     assert "nightly" in site.ceph.rbd("snap", "ls", root)
+
+
+@pytest.mark.parametrize("driver", ["directory", "rbd"])
+def test_guest_returns_to_the_disks_that_a_restore_has_replaced(
+    site: Site, node: DaemonProcess, driver: str
+) -> None:
+    client, pool = site.client, POOL if driver == "rbd" else "plain"
+    if driver == "directory":
+        (path := node.data_dir.parent / pool).mkdir(mode=0o711)
+        client.set_pool(PoolSpec(name=pool, path=str(path), plain_directory=True))
+        wait_until(lambda: not client.pool(pool).nodes[0].problem, "the pool works", SECONDS)
+    name = site.start(driver, pool=pool, disk_mib=16, disks=(DiskSpec(f"{driver}-data", 8),))
+
+    def write(byte: int) -> None:
+        for disk in (ROOT, VOLUME):
+            write_as_guest(name, byte, 4 * MIB, disk=disk)
+            run_on_disk(name, disk, "flush")
+
+    def stop_and_check(byte: int) -> None:
+        """Read the disks that the guest has run on."""
+        client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=SECONDS)
+        rows = (row.split() for row in virsh("domblklist", name).splitlines())
+        sources = [row[1] for row in rows if row and row[0] in {ROOT, VOLUME}]
+        client.stop_vm(name, force=True)
+        client.wait_vm(name, [WaitCondition.STOPPED], timeout_seconds=SECONDS)
+        assert len(sources) == 2
+        for source in sources:
+            read = f"{byte} {4 * MIB} 4096"
+            if driver == "rbd":
+                site.check_content(source.rpartition("/")[2], read)
+            else:
+                assert f"/{pool}/" in source
+                subprocess.run(("qemu-io", "-r", f"--cmd=read -q -P {read}", source), check=True)
+
+    write(1)
+    client.backup_vm(name)
+    write(2)
+    stop_and_check(2)
+    client.restore_vm(name, replace=True, power=Power.RUNNING)
+    stop_and_check(1)
+
+    (former,) = client.old_disks(name)
+    client.start_vm(name)
+    client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=SECONDS)
+    client.recover_vm(name, old_disk=former.id)
+    stop_and_check(2)
+    assert [len(disk.paths) for disk in client.old_disks(name)] == [2]

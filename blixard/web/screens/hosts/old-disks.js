@@ -1,4 +1,4 @@
-// The disks that VMs left behind on their former hosts when they failed over.
+// The disks that VMs left behind when they got other disks.
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import {
@@ -20,6 +20,18 @@ import { bytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges, useNodes, useVm } from "../../store/cluster.js";
 
+const CAUSES = {
+  failover: "Failover",
+  rebuild: "Rebuild",
+  restore: "Restore",
+  return: "Return to an old disk",
+  replica: "Replica with newer writes",
+};
+
+/** @param {Schema<"OldDisk">} disk */
+const rootDiskLabel = ({ image, cause }) =>
+  image || cause === "rebuild" ? `Root disk from ${image || "no image"}` : "Root disk";
+
 /** @type {Column<Schema<"OldDisk">>[]} */
 const COLUMNS = [
   { id: "vm", label: "VM", sort: (disk) => disk.name, cell: (disk) => html`<${VmLink} name=${disk.name} />` },
@@ -29,15 +41,21 @@ const COLUMNS = [
     label: "State",
     cell: (disk) => html`<span class="row">
       <${State} value=${disk.state} />${disk.split_brain_at_ms > 0 && html`<${Badge} tone="danger">Split brain<//>`}
-      ${disk.root_only && html`<${Badge}>Root disk from ${disk.image || "no image"}<//>`}
+      ${disk.root_only && html`<${Badge}>${rootDiskLabel(disk)}<//>`}
     </span>`,
   },
+  { id: "cause", label: "Cause", wide: true, cell: (disk) => CAUSES[disk.cause] },
   {
     id: "at",
     label: "Kept since",
     wide: true,
     sort: (disk) => disk.at_ms,
     cell: (disk) => html`<${Time} ms=${disk.at_ms} />`,
+  },
+  {
+    id: "expires",
+    label: "Expires",
+    cell: (disk) => (disk.expires_at_ms ? html`<${Time} ms=${disk.expires_at_ms} />` : "Never"),
   },
   {
     id: "size",
@@ -69,7 +87,7 @@ export function OldDisks({ node = "" }) {
   const disks = useCall("NodeService/ListOldDisks", { node }, { refresh: useChanges("old_disks") }).data?.old_disks;
   if (!disks?.length) return null;
   return html`<${Card} flush title="Old disks"
-    subtitle="A failover leaves the VM's disks on its former host. They may hold writes that the replica lacked. A rebuild leaves the former root disk.">
+    subtitle="A failover, a restore or a rebuild keeps the VM's former disks. They may hold writes that the VM lacks.">
     <${Table} label="Old disks" columns=${COLUMNS} rows=${disks} />
   <//>`;
 }
@@ -78,7 +96,7 @@ export function OldDisks({ node = "" }) {
 export function DeleteOldDiskDialog({ disk, onClose }) {
   const [dataLost, setDataLost] = useState(false);
   const summary = html`<p>
-      The data that ${disk.name} wrote ${disk.root_only ? "to this root disk" : `on ${disk.node} after its last replication`} will be lost permanently.
+      The data that ${disk.name} wrote ${disk.cause === "failover" ? `on ${disk.node} after its last replication` : `to this ${disk.root_only ? "root" : "old"} disk`} will be lost permanently.
     </p>
     ${disk.paths.map((path) => html`<p class="mono small">${path}</p>`)}`;
   return html`<${ChangeDialog} kind="old-disk.delete" title=${`Delete the old disk of ${disk.name}`} confirm="Delete"

@@ -118,6 +118,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
   const [live, setLive] = useState(false);
   const [keepIdentity, setKeepIdentity] = useState(false);
   const [keepVolumes, setKeepVolumes] = useState(initial.keepVolumes ?? false);
+  const [discardDisks, setDiscardDisks] = useState(false);
   const [dropLabels, setDropLabels] = useState(false);
   const [hostIsOff, setHostIsOff] = useState(false);
   const hosts = useHostOptions("Automatic");
@@ -127,6 +128,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
     ? {
         replace,
         ...(keepVolumes && { keep_volumes: true }),
+        ...(discardDisks && !lostHost && { discard_disks: true }),
         ...(lostHost && hostIsOff && { host_is_off: true, from_node: lostHost, node }),
       }
     : {
@@ -148,7 +150,8 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
     { value: "new", label: "As a new VM" },
     { value: "replace", label: `Over ${name}` },
   ];
-  const effect = replace ? `The disks and settings of ${name} are replaced, and its current data is lost. ` : "";
+  const fate = discardDisks && !lostHost ? "are deleted permanently" : "become an old disk";
+  const effect = replace ? `The disks and settings of ${name} are replaced. Its current disks ${fate}. ` : "";
   return html`
     <${ChangeDialog}
       kind="backup.restore"
@@ -172,6 +175,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
       </div>
       <${PoolField} name="pool" automatic=${replace ? "Keep the current pools" : "As in the backup"} value=${pool} onChange=${setPool} />
       ${replace && !lostHost && html`<${Checkbox} label="Leave the volumes as they are" name="keep_volumes" value=${keepVolumes} onChange=${setKeepVolumes} />`}
+      ${replace && !lostHost && html`<${Checkbox} label="Delete the current disks" name="discard_disks" hint="Otherwise the VM can return to them for seven days." value=${discardDisks} onChange=${setDiscardDisks} />`}
       ${!existing && html`<${Checkbox} label="Keep the original UUID and addresses" name="keep_identity" value=${keepIdentity} onChange=${setKeepIdentity} />`}
       ${
         lostHost &&

@@ -23,7 +23,7 @@ export function RecreateDiskDialog({ vm: { name }, onClose }) {
 export function KeepDisksDialog({ vm: { name }, onClose }) {
   return html`<${ChangeDialog} kind="vm.keep-disks" title=${`Keep the older disks of ${name}`} confirm="Keep" danger dryRun
     method="VmService/RecoverVm" request=${{ name, keep_disks: true }} typeToConfirm=${name}
-    summary="The newer data is given up. The replicas are overwritten, and new backups rank above the existing backups."
+    summary="The VM continues without the newer data. The newer replicas become old disks, and new backups rank above the existing backups."
     success=${`${name} keeps its older disks`} onClose=${onClose} />`;
 }
 

@@ -30,7 +30,7 @@ _OPTIONS_BY_STATE = {
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
-        *("keep_volumes", "live"),
+        *("keep_volumes", "discard_disks", "live"),
         *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels", "detach"),
     ),
     "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant", "detach"),
@@ -354,7 +354,7 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         )
     request.update(_pool_field(params))
     # Older daemons refuse these fields, even if they are false.
-    request.update({option: True for option in ("keep_volumes", "live") if params[option]})
+    request.update({option: True for option in ("keep_volumes", "discard_disks", "live") if params[option]})
     starts = params["start"] or params["live"]
     request["power"] = "running" if starts else "stopped"
     if params["detach"] and not check_mode:

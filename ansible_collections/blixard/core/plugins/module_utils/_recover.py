@@ -93,6 +93,8 @@ def _recover(client, params, check_mode):
     request.update(from_node=params["from_node"] or "", node=params["node"] or "", dry_run=check_mode)
     if params["old_disk"]:
         request["old_disk"] = params["old_disk"]
+    if params["tenant"]:
+        request["tenant"] = params["tenant"]
     reply = client.call("VmService/RecoverVm", request, timeout=DECISION_SECONDS)
     vm, recovery, changed = reply["vm"], reply.get("recovery"), reply["changed"]
     before, after = (recovery["source"], recovery["target"]) if changed else (vm["node"], vm["node"])

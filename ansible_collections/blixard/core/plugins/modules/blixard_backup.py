@@ -118,6 +118,11 @@ options:
     type: bool
     default: false
     version_added: "0.17.0"
+  discard_disks:
+    description: With O(replace), delete the replaced disks permanently. By default they stay for seven days as an old disk.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   live:
     description:
       - Start the restored VM at once, and copy its disks in the background. Implies O(start), and needs local pools.

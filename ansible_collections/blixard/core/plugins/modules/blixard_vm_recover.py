@@ -40,10 +40,14 @@ options:
       - Nothing changes if the VM's last failover was the return to this disk.
     type: str
     version_added: "0.17.0"
+  tenant:
+    description: With an O(old_disk) of the VM's former tenant, give its data to the VM's tenant, which this option must name.
+    type: str
+    version_added: "0.20.0"
   keep_disks:
     description:
-      - Do not fail over. Keep the disks of the VM O(name) although they have gone back in time, and give up the newer
-        data. The replicas are overwritten, and new backups rank above the existing backups.
+      - Do not fail over. Keep the disks of the VM O(name) although they have gone back in time.
+        The newer replicas become old disks, and new backups rank above the existing backups.
       - Nothing changes unless the VM has C(status.rolled_back). The task does not start the VM.
     type: bool
     version_added: "0.19.0"
