@@ -21,13 +21,14 @@ from blixard.reconcile.deletion import guest_data, keeping
 from blixard.reconcile.deletion.gate import DeletionRefusedError
 from blixard.reconcile.deletion.ports import GatePorts
 from blixard.reconcile.deletion.rules import Cause
+from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import retention_loop
 from blixard.services.backup import restore_files
 from blixard.state.access.quotas import tenant_usage
 from blixard.state.pools.disks import disks_in
 from blixard.state.replication import replaced_disks
 from blixard.state.vm.lost_disks import lost_disks
-from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
+from tests.support.clusters.operated import Host, OperatedCluster, read_text, write_texts
 
 DAY_MS = 86_400_000
 
@@ -69,6 +70,15 @@ def content(disk: OldDiskRecord) -> list[str]:
     return sorted(map(read_text, disk.paths))
 
 
+def reconcile_ports(host: Host) -> ReconcilePorts:
+    return host.context.guest_ports().strays._ports
+
+
+async def rebuild(cluster: OperatedCluster, name: str) -> None:
+    await cluster.client.upload_image(cluster.root / "tiny.img", "tiny", "2")
+    await cluster.run(f"vm rebuild {name} --image tiny:2")
+
+
 def old_files(cluster: OperatedCluster) -> list[Path]:
     return list(cluster.root.rglob("old-*/*"))
 
@@ -81,8 +91,8 @@ async def test_vm_returns_to_the_disks_that_a_restore_has_replaced(
         await cluster.add_shared_pool()
     await cluster.add_vm("db", "" if place == "data directory" else "--pool shared")
     if place != "data directory":
-        pool = "shared" if place == "shared pool" else "local"
-        await cluster.run(f"volume update db-data --pool {pool}")
+        pool = "shared" if place == "shared pool" else "default"
+        await cluster.run(f"volume move db-data --pool {pool}")
         await cluster.until(
             lambda: cluster.state.volumes["db-data"].location.is_shared == (pool == "shared")
         )
@@ -222,7 +232,7 @@ async def test_replaced_disks_expire(
     monkeypatch.setattr(replaced_disks, "OLD_DISK_DAYS", 0)
     monkeypatch.setattr(retention_loop, "CHECK_SECONDS", 0.1)
     await cluster.run("vm backup restore db --replace")
-    await cluster.run("vm rebuild web --image tiny")
+    await rebuild(cluster, "web")
     await cluster.until(lambda: not cluster.state.old_disks)
     assert old_files(cluster) == []
 
@@ -234,7 +244,7 @@ async def test_permanent_deletion_of_a_vm_deletes_its_replaced_disks(
     await cluster.run(f"cluster retention --keep {retention}")
     await written_after_backup(cluster)
     await cluster.run("vm backup restore db --replace")
-    await cluster.run("vm rebuild db --image tiny")
+    await rebuild(cluster, "db")
     await cluster.run("vm delete db")
     if retention != "0":
         assert [disk.deleting for disk in cluster.state.old_disks.values()] == [False, False]
@@ -266,8 +276,8 @@ async def test_shared_old_disk_needs_its_node_and_keeps_its_pool(cluster: Operat
     await cluster.run("vm migrate db --to node2")
     output = await cluster.run(f"vm recover db --old-disk {former.id}", code=None)
     assert "must be on node node1" in output
-    await cluster.run("vm update db --pool local")
-    await cluster.run("volume update db-data --pool local")
+    await cluster.run("vm update db --pool default")
+    await cluster.run("volume move db-data --pool default")
     await cluster.until(lambda: not list(disks_in(cluster.state, "shared")))
     assert f"holds old disk {former.id}" in await cluster.run("pool delete shared", code=None)
 
@@ -294,7 +304,7 @@ async def test_replica_of_intact_disks_is_replaced_and_not_listed_again(
     await replicated_after_backup(cluster)
     before = cluster.vm("db")
     await cluster.run("vm backup restore db --replace")
-    ports = cluster["node1"].context.guest_ports()
+    ports = reconcile_ports(cluster["node1"])
     for epoch in (before.permit_epoch, cluster.vm("db").permit_epoch):
         late = ReportStandbys(uuid=before.uuid, epoch=epoch, standbys=before.kept_standbys)
         assert (await ports.propose(late)).code is Code.CONFLICT
@@ -377,7 +387,7 @@ async def test_gate_refuses_a_diverged_replica_that_was_not_kept(
     await cluster.run("vm start db", code=None)
     await cluster.until(lambda: lost_disks(cluster.vm("db")))
     await cluster.run(f"vm backup restore db {await backup_id(cluster)} --replace")
-    ports, uuid = cluster["node2"].context.guest_ports(), cluster.vm("db").uuid
+    ports, uuid = reconcile_ports(cluster["node2"]), cluster.vm("db").uuid
     await ports.read_index()
     data = guest_data.replica(ports.pools.paths, uuid, await ports.replicas.directories(uuid))
     with pytest.raises(DeletionRefusedError, match="has yet to be set aside"):

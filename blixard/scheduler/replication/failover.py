@@ -185,6 +185,7 @@ def failover_objections(
     if (
         vm.image
         and vm.location.is_shared
+        and new_vm.node != vm.node
         and not is_image_available(state, vm.image_sha256, vm.node)
     ):
         yield Objection(f"only node {vm.node} has the image {vm.image}", "node", is_hard=False)

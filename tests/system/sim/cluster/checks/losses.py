@@ -16,7 +16,7 @@ from blixard.model.replicated.live_copy import CancelLiveCopy
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import SnapshotState, VmState
-from blixard.model.vm_recovery import RebuildVm, RecoverVm, ReturnToOldDisk
+from blixard.model.vm_recovery import KeepOldDisk, RebuildVm, RecoverVm, ReturnToOldDisk
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import access_blocker
 from tests.system.sim.cluster.checks.versions import BLANK, IMAGE, Versions
@@ -73,9 +73,12 @@ class AcceptedLosses:
             self._catch_up(before, after)
             return
         for key in after.old_disks.keys() - before.old_disks.keys():
-            if vm := before.vms.get(after.old_disks[key].vm):
+            if isinstance(command.body, KeepOldDisk):  # A restore has noted its former disks.
+                self._catch_up(before, after)
+            elif vm := before.vms.get(after.old_disks[key].vm):
                 self._saved[key] = self._since(before, vm, self._now())
         if isinstance(command.body, c.ImportVm) and command.body.vm.restoring:
+            self._note_former_disks(before, after.vms[command.body.vm.uuid])
             self._restore(command.body)  # first, because a restored disk has never been blank
         for volume in after.volumes.values() if after.volumes is not before.volumes else ():
             if not self._versions.allowed(volume.uuid):
@@ -140,6 +143,10 @@ class AcceptedLosses:
             return [BLANK]
         restores = (found for found in state.backup_operations.values() if found.volume == volume)
         return [version for found in restores for version in self.backups[found.backup].versions]
+
+    def _note_former_disks(self, before: ClusterState, vm: VmRecord) -> None:
+        if (pending := vm.live_copy or vm.restoring) and pending.former:
+            self._saved[pending.former.id] = self._since(before, before.vms[vm.uuid], self._now())
 
     def _restore(self, body: c.ImportVm) -> None:
         root, *volumes = self.backups[body.vm.restoring.backup].versions

@@ -52,7 +52,9 @@ def return_to_old_disk(actor: Actor) -> None:
         if not is_off and actor.chance(0.7):
             actor.admin.stop_vm(vm.name, force=True)
             actor.admin.wait_vm(vm.name, [WaitCondition.STOPPED], timeout_seconds=5)
-        actor.admin.recover_vm(vm.name, old_disk=old.id, from_node=vm.node, host_is_off=is_off)
+        actor.admin.recover_vm(
+            vm.name, old_disk=old.id, from_node=vm.node, host_is_off=is_off, tenant=vm.owner
+        )
 
 
 @step(0.4, "DeleteOldDisk")
