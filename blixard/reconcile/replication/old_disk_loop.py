@@ -28,7 +28,6 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import Layout, is_file
 from blixard.hypervisor.host.nvram_tpm import write_or_remove
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.descriptions import DataKind, DataRef
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.deletion import guest_data, keeping
@@ -272,7 +271,7 @@ class OldDiskLoop:
         state = self._ports.state()
         old = state.old_disks.get(key)
         unreported = old is not None and old.split_brain_at_ms is UNSET
-        if key in self._found_running and unreported and state.level >= INTEGRITY_LEVEL:
+        if key in self._found_running and unreported:
             await self._ports.propose(ReportSplitBrain(id=key))
 
     async def _remove(self, old_disk: OldDiskRecord) -> None:

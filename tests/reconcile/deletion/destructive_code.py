@@ -153,8 +153,7 @@ EXEMPT = {
         hypervisor/libvirt/checkpoints/rbd_checkpoints:drop,_drop_outdated
     """,
     "touches no guest data": """
-        hypervisor/disks/staging:allow_cleanup,forget_disks
-        hypervisor/fake/backend:_remove_definition
+        hypervisor/disks/staging:allow_cleanup hypervisor/fake/backend:_remove_definition
         hypervisor/fake/live_copy:_merge hypervisor/fake/migration:_tear_down,_send_offline
         hypervisor/fake/store:remove hypervisor/fake/streaming:_end_streaming
         hypervisor/host/console_boot:mark_boot hypervisor/host/description_files:save

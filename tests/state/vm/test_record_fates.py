@@ -5,6 +5,7 @@ A test gives one field a sample value, runs the real rules, and looks at the fie
 
 from __future__ import annotations
 
+from blixard.model.vm_recovery import OldDiskRecord
 from collections.abc import Callable
 from enum import Enum
 from typing import Any
@@ -42,11 +43,12 @@ from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, Snap
 from blixard.model.standby import StandbyRecord
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, Power, PowerAction, SnapshotState, VmSpec, VmState
-from blixard.model.vm_recovery import RETAINED_DAMAGE_LEVEL, RecoveryRecord
+from blixard.model.vm_recovery import RecoveryRecord
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.replay_levels import RETAINED_DAMAGE_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm.disk_damage import known_damage
 from tests.support.devices import cards
@@ -111,8 +113,8 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "tenant": ("acme", KEPT, RESET, RESET, KEPT),  # The proposer then sets the caller's tenant.
     "platform": (7, KEPT, KEPT, KEPT, KEPT),
     "layout": (MachineLayout(root_ports(1)), KEPT, RESET, KEPT, KEPT),
-    "epoch": (7, NEW, KEPT, RESET, KEPT),
-    "root_epoch": (7, KEPT, KEPT, RESET, KEPT),
+    "epoch": (7, NEW, NEW, RESET, KEPT),
+    "root_epoch": (7, KEPT, NEW, RESET, KEPT),
     "moving": ("m", RESET, REFUSED, REFUSED, RESET),
     "home": ("n3", KEPT, KEPT, RESET, KEPT),
     "drivers_sha256": (SHA, KEPT, RESET, KEPT, KEPT),
@@ -145,6 +147,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "unexamined": (True, KEPT, RESET, RESET, KEPT),  # The next report replaces the value.
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
     "captures": (Captures(0, at_ms=7), KEPT, NEW, RESET, KEPT),  # It is valid for one epoch only.
+    "diverged_replicas": ((OldDiskRecord("5f3a9c01", VM, "web1", "n3", 1),), KEPT, KEPT, RESET, RESET),
     "rollback": (Rollback(("",), 1, 7, 0), RESET, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {
