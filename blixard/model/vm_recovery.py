@@ -104,6 +104,8 @@ class OldDiskOrigin(Value, frozen=True):
     :param is_diverged: whether a recovery has continued from another copy, which may lack writes.
     :param image: set once the VM has changed to another image.
     :param is_root_only: True if the VM has kept its volumes, as in a rebuild; otherwise UNSET.
+    :param cause: UNSET after a failover, and before level 24.
+    :param expires_at_ms: UNSET if the old disk stays until someone deletes it.
     """
 
     data_at_ms: int
@@ -115,6 +117,8 @@ class OldDiskOrigin(Value, frozen=True):
     is_diverged: bool | UnsetType = UNSET
     image: BaseImage | UnsetType = UNSET
     is_root_only: bool | UnsetType = UNSET
+    cause: OldDiskCause | UnsetType = UNSET
+    expires_at_ms: int | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):
@@ -134,8 +138,7 @@ class OldDiskRecord(Value, frozen=True):
 
     `has_no_files` is True if the record stays only to report a split brain on shared disks.
 
-    `known_cause` and `expires_at_ms` are UNSET in the records of 0.19.0. An old disk without an
-    expiry stays until someone deletes it.
+    Add new fields to `origin`: a 16th field would change the MessagePack header of stored records.
     """
 
     id: str
@@ -153,15 +156,20 @@ class OldDiskRecord(Value, frozen=True):
     origin: OldDiskOrigin | UnsetType = UNSET
     data_lost: bool | UnsetType = UNSET
     has_no_files: bool | UnsetType = UNSET
-    known_cause: OldDiskCause | UnsetType = UNSET
-    expires_at_ms: int | UnsetType = UNSET
+
+    @property
+    def expires_at_ms(self) -> int:
+        """When the old disk is deleted, or 0. No request has given up a split brain's writes."""
+        if self.split_brain_at_ms or not self.origin:
+            return 0
+        return self.origin.expires_at_ms or 0
 
     @property
     def cause(self) -> OldDiskCause:
         """Why the VM no longer uses the disks."""
-        return self.known_cause or (
-            OldDiskCause.REBUILD if self.is_root_only else OldDiskCause.FAILOVER
-        )
+        if self.origin and self.origin.cause:
+            return self.origin.cause
+        return OldDiskCause.REBUILD if self.is_root_only else OldDiskCause.FAILOVER
 
     @property
     def data_at_ms(self) -> int:

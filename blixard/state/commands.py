@@ -93,7 +93,6 @@ from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
-from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 from blixard.state.replication import old_disks, replaced_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import (
@@ -566,9 +565,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "",
         check_proposer=replaced_disks.check_proposer,
     ),
-    recovery.ReleaseReplica: CommandSpec(
-        replaced_disks.release_replica, ""
-    ),
+    recovery.ReleaseReplica: CommandSpec(replaced_disks.release_replica, ""),
     recovery.ReportSplitBrain: CommandSpec(
         split_brains.report,
         split_brains.audit_resource,

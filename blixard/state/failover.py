@@ -50,7 +50,6 @@ from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
 from blixard.state.pools.replicas import requested_after_failover
 from blixard.state.replay_levels import ACTIVITIES_LEVEL, FAILOVER_CLEANUP_LEVEL, INTEGRITY_LEVEL
-from blixard.state.replication import old_disks
 from blixard.state.replication import old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table

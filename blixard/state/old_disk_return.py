@@ -14,7 +14,6 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
-from blixard.model.vm_recovery import OldDiskRecord, ReturnToOldDisk
 from blixard.model.vm_recovery import (
     OldDiskCause,
     OldDiskRecord,
@@ -29,12 +28,14 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
-from blixard.state.pools.disks import disks_of
-from blixard.state.replay_levels import ACTIVITIES_LEVEL, OLD_DISK_RETURN_LEVEL, OWNERSHIP_LEVEL
-from blixard.state.replication import former_roots, old_disks
 from blixard.state.pools import ceph_clients
 from blixard.state.pools.disks import disks_of, is_shared
-from blixard.state.replay_levels import RELEASE_0_20_LEVEL
+from blixard.state.replay_levels import (
+    ACTIVITIES_LEVEL,
+    OLD_DISK_RETURN_LEVEL,
+    OWNERSHIP_LEVEL,
+    RELEASE_0_20_LEVEL,
+)
 from blixard.state.replication import former_roots, old_disks, replaced_disks
 from blixard.state.replication.last_copies import is_being_removed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools, shared_pools

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from msgspec import UNSET
 
 from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.fake import content as content_file
@@ -327,7 +326,7 @@ async def test_restore_keeps_the_replica_of_lost_disks(
     if not is_reachable:
         await cluster.bring_back("node2")
     kept = await old_disk(cluster, OldDiskCause.REPLICA)
-    assert (kept.node, kept.expires_at_ms, content(kept)) == ("node2", UNSET, newest)
+    assert (kept.node, kept.expires_at_ms, content(kept)) == ("node2", 0, newest)
     await cluster.replicate("db")
     assert not cluster.vm("db").diverged_replicas
     await cluster.run(f"vm recover db --old-disk {kept.id}")

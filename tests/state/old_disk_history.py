@@ -71,6 +71,7 @@ def _rebuild_and_return(log: Log) -> None:
 
 def _keep_replaced_disks(log: Log) -> None:
     vm = log.state.vms[_VM]
+    origin = OldDiskOrigin(log.state.clock_ms, {"": ""}, vm.image_sha256, vm.disk_bytes)
     restored = OldDiskRecord(
         id="0000cafe",
         vm=_VM,
@@ -78,11 +79,11 @@ def _keep_replaced_disks(log: Log) -> None:
         node="h1",
         at_ms=log.state.clock_ms,
         paths=("/data/vms/old-0000cafe/root.qcow2",),
-        origin=OldDiskOrigin(log.state.clock_ms, {"": ""}, vm.image_sha256, vm.disk_bytes),
-        known_cause=OldDiskCause.RESTORE,
+        origin=replace(origin, cause=OldDiskCause.RESTORE),
     )
     log.refuse(KeepOldDisk(old_disk=replace(restored, node="h2")), "h1")
-    log.refuse(KeepOldDisk(old_disk=replace(restored, known_cause=OldDiskCause.REPLICA)), "h1")
+    replica = replace(restored, origin=replace(origin, cause=OldDiskCause.REPLICA))
+    log.refuse(KeepOldDisk(old_disk=replica), "h1")
     log.accept(KeepOldDisk(old_disk=restored), "h1")
     log.accept(ReleaseReplica(uuid=_VM, id=restored.id), "h2")
 

@@ -19,7 +19,6 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.pool_files import remove_disk
 from blixard.state.pools.disks import retained_disk
 from blixard.state.replication.last_copies import is_needed
-from blixard.state.replication.old_disks import expiry_ms
 
 _log = structlog.get_logger(__name__)
 
@@ -76,7 +75,7 @@ class RetentionLoop:
             waits += [
                 await self._expire(old_disk)
                 for old_disk in self._ports.state().old_disks.values()
-                if old_disk.node == self._ports.node and expiry_ms(old_disk)
+                if old_disk.node == self._ports.node and old_disk.expires_at_ms
             ]
             await wait_for_event(self._changed, min(waits, default=None))
 
@@ -101,7 +100,7 @@ class RetentionLoop:
 
     async def _expire(self, old_disk: OldDiskRecord) -> float:
         """Request the deletion of an expired old disk, unless its VM may need it."""
-        if (remaining_ms := expiry_ms(old_disk) - self._now_ms()) > 0:
+        if (remaining_ms := old_disk.expires_at_ms - self._now_ms()) > 0:
             return min(remaining_ms / 1000, CHECK_SECONDS)
         if not (old_disk.deleting or old_disk.awaited or is_needed(self._ports.state(), old_disk)):
             try:

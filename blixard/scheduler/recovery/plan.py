@@ -11,7 +11,6 @@ from blixard.state.catch_up_status import awaited_nodes, needs_scan, seems_delet
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import NOT_EXAMINED, problem_on
-from blixard.state.replication.old_disks import expiry_ms
 from blixard.state.replication.split_brains import TWO_WRITERS
 from blixard.state.vm.lost_disks import lost_disks
 
@@ -91,7 +90,7 @@ def _deletions(state: ClusterState, now_ms: int) -> Iterator[str]:
     for old in state.old_disks.values():
         if old.deleting:
             yield f"old disk {old.id} of VM {old.name} on {old.node}, as requested"
-        elif 0 < expiry_ms(old) <= now_ms:
+        elif 0 < old.expires_at_ms <= now_ms:
             yield f"old disk {old.id} of VM {old.name} on {old.node}, which has expired"
     for name, schedule in state.schedules.items():
         if (rules := schedule.spec.keep.summary) and not schedule.spec.paused:

@@ -20,7 +20,7 @@ from blixard.state.liveness import unreachable_since
 from blixard.state.pools import disks, fencing
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
-from blixard.state.replication.old_disks import disks_using_space, expiry_ms
+from blixard.state.replication.old_disks import disks_using_space
 from blixard.state.replication.split_brains import TWO_WRITERS
 from blixard.state.vm import empty_pools
 
@@ -193,7 +193,7 @@ def old_disks(facts: Facts) -> Iterator[Problem]:
             if disk.cause is OldDiskCause.REPLICA:
                 summary = f"an old disk on {disk.node} has writes that VM {disk.name} lacks"
             detail = f"the files use {format_bytes(disk.size_bytes)}"
-            if at_ms := expiry_ms(disk):
+            if at_ms := disk.expires_at_ms:
                 detail += f" until {datetime.fromtimestamp(at_ms / 1000, UTC):%Y-%m-%d %H:%M} UTC"
         else:
             continue

@@ -16,7 +16,7 @@ from blixard.services.replication.last_copies import check_old_disk_deletion
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.replication.last_copies import is_needed
-from blixard.state.replication.old_disks import expiry_ms, state_of
+from blixard.state.replication.old_disks import state_of
 
 REMOVAL_SECONDS = 10.0
 """How long the call waits for a reachable node to remove the files."""
@@ -86,5 +86,5 @@ def _old_disk_view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
         root_only=disk.is_root_only,
         image=disk.origin.image.key if disk.origin and disk.origin.image else "",
         cause=disk.cause,
-        expires_at_ms=expiry_ms(disk),
+        expires_at_ms=disk.expires_at_ms,
     )

@@ -103,7 +103,7 @@ def _with_volumes(
     pools = {name: place.pool for name, place in locations.items() if not place.is_shared}
     origin = replace(old_disk.origin, pools=old_disk.origin.pools | pools, is_root_only=UNSET)
     # The volumes have writes that no request has given up.
-    old_disk = replace(old_disk, known_cause=UNSET, expires_at_ms=UNSET)
+    origin = replace(origin, cause=UNSET, expires_at_ms=UNSET)
     return replace(old_disk, volumes=names, origin=origin, deleting=False, data_lost=UNSET)
 
 
@@ -175,11 +175,6 @@ def state_of(state: ClusterState, old_disk: OldDiskRecord) -> OldDiskState:
     if old_disk.deleting:
         return OldDiskState.DELETING
     return OldDiskState.AWAITED if old_disk.awaited else OldDiskState.KEPT
-
-
-def expiry_ms(old_disk: OldDiskRecord) -> int:
-    """Return when an old disk is deleted, or 0. No request has given up a split brain's writes."""
-    return 0 if old_disk.split_brain_at_ms else old_disk.expires_at_ms or 0
 
 
 def describe_origin(old_disk: OldDiskRecord) -> str:

@@ -132,8 +132,7 @@ def _plan(
         at_ms=state.clock_ms,
         volumes=volumes,
         tenant=vm.tenant,
-        origin=replace(origin, image=BaseImage(vm.image, vm.image_format)),
-        known_cause=cause,
+        origin=replace(origin, image=BaseImage(vm.image, vm.image_format), cause=cause),
     )
 
 
@@ -147,8 +146,9 @@ def with_expiry(before: ClusterState, after: ClusterState, cause: OldDiskCause) 
         return after
     table, expires_at_ms = after.old_disks, after.clock_ms + OLD_DISK_DAYS * _DAY_MS
     for key, disk in after.old_disks.items():
-        if key not in before.old_disks:
-            table = table.insert(key, replace(disk, known_cause=cause, expires_at_ms=expires_at_ms))
+        if key not in before.old_disks and disk.origin:
+            origin = replace(disk.origin, cause=cause, expires_at_ms=expires_at_ms)
+            table = table.insert(key, replace(disk, origin=origin))
     return replace(after, old_disks=table)
 
 

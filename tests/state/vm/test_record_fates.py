@@ -5,7 +5,6 @@ A test gives one field a sample value, runs the real rules, and looks at the fie
 
 from __future__ import annotations
 
-from blixard.model.vm_recovery import OldDiskRecord
 from collections.abc import Callable
 from enum import Enum
 from typing import Any
@@ -43,7 +42,7 @@ from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, Snap
 from blixard.model.standby import StandbyRecord
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DesiredState, Power, PowerAction, SnapshotState, VmSpec, VmState
-from blixard.model.vm_recovery import RecoveryRecord
+from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.apply import apply
@@ -147,7 +146,13 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "unexamined": (True, KEPT, RESET, RESET, KEPT),  # The next report replaces the value.
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
     "captures": (Captures(0, at_ms=7), KEPT, NEW, RESET, KEPT),  # It is valid for one epoch only.
-    "diverged_replicas": ((OldDiskRecord("5f3a9c01", VM, "web1", "n3", 1),), KEPT, KEPT, RESET, RESET),
+    "diverged_replicas": (
+        (OldDiskRecord("5f3a9c01", VM, "web1", "n3", 1),),
+        KEPT,
+        KEPT,
+        RESET,
+        RESET,
+    ),
     "rollback": (Rollback(("",), 1, 7, 0), RESET, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {
