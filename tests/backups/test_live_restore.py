@@ -297,7 +297,7 @@ async def test_replaced_disks_stay_until_the_end(
     await back_up(node)
     backed_up = heads(node)
     await stop(node)
-    await restore(node, replace=True, pool=old_pool)
+    await restore(node, replace=True, pool=old_pool, discard_disks=True)
     await node.apply(vcpus=2)
     for path in paths(node):
         content.write(path, 0, b"newer than the backup")
@@ -316,7 +316,9 @@ async def test_replaced_disks_stay_until_the_end(
     await begin(node, replace=True, pool=new_pool, keep_volumes=keep_volumes)
     await finish(node)
     assert heads(node) == [backed_up[0], (before if keep_volumes else backed_up)[1]]
-    await until(lambda: disk_files(tmp_path) == set(paths(node)))
+    (former,) = await until(lambda: list(node.state.old_disks.values()))
+    assert len(former.paths) == (1 if keep_volumes else 2)
+    await until(lambda: disk_files(tmp_path) == {*paths(node), *map(Path, former.paths)})
 
 
 async def test_replaced_disks_outlast_the_loss_of_an_overlay(node: InProcessNode) -> None:

@@ -56,7 +56,9 @@ def user_data(node: InProcessNode, name: str = "web1") -> str:
 
 
 def own_files(node: InProcessNode) -> set[str]:
-    return {path.name for kind in ("vms", "volumes") for path in (node.root / kind).iterdir()}
+    """Return the names in the directories of VMs and volumes, except the recorded old disks."""
+    names = {path.name for kind in ("vms", "volumes") for path in (node.root / kind).iterdir()}
+    return names - {f"old-{key}" for key in node.state.old_disks}
 
 
 async def test_backup_is_restored_as_a_copy(node: InProcessNode) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from blixard.hypervisor.disks.staging import Staging
@@ -107,7 +109,12 @@ async def test_a_restore_writes_directly_into_the_chosen_pool(
     await backups.restore(node, new_name=new_name, replace=not new_name, pool=pool)
     await wait_in_pool(node, pool.removeprefix("default"), new_name or "web1")
     assert not node.calls["move_disk"]
-    assert set(node.root.rglob("*.qcow2")) == {*files(node), *files(node, new_name or "web1")}
+    kept = {Path(path) for old_disk in node.state.old_disks.values() for path in old_disk.paths}
+    assert len(kept) == (0 if new_name else 2)
+    assert set(node.root.rglob("*.qcow2")) - kept == {
+        *files(node),
+        *files(node, new_name or "web1"),
+    }
 
 
 async def test_a_clone_and_a_single_disk_go_directly_into_a_pool(node: InProcessNode) -> None:

@@ -78,7 +78,7 @@ options:
   replace:
     description:
       - Restore in place. On every run, the disks and the definition of the existing VM are replaced
-        with those of the backup. The VM's current data is lost.
+        with those of the backup. The VM's current disks become an old disk, which expires after seven days.
       - The VM must be stopped and must have no snapshots.
       - Without O(backup), only a backup that this cluster took of this VM is used. If the name
         matches only backups of an earlier VM or of another cluster, the task fails and lists their
