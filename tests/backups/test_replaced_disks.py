@@ -22,6 +22,7 @@ from blixard.reconcile.deletion.ports import GatePorts
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm import retention_loop
+from blixard.reconcile.vm.retention_loop import RetentionLoop
 from blixard.services.backup import restore_files
 from blixard.state.access.quotas import tenant_usage
 from blixard.state.pools.disks import disks_in
@@ -279,6 +280,47 @@ async def test_shared_old_disk_needs_its_node_and_keeps_its_pool(cluster: Operat
     await cluster.run("volume move db-data --pool default")
     await cluster.until(lambda: not list(disks_in(cluster.state, "shared")))
     assert f"holds old disk {former.id}" in await cluster.run("pool delete shared", code=None)
+
+
+async def test_shared_old_disk_outlives_its_node(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_shared_pool()
+    await cluster.run("vm create db --node node2 --memory 64MiB --image tiny --pool shared")
+    await cluster.run("vm backup create db")
+    await cluster.run("vm stop db --force")
+    await cluster.run("vm backup restore db --replace")
+    former = await old_disk(cluster, OldDiskCause.RESTORE)
+    await cluster.run("vm migrate db --to node1")
+    await cluster.run("cluster remove node2")
+    assert cluster.state.old_disks[former.id].node == "node1"
+    await cluster.run(f"vm old-disk delete {former.id}")
+    assert old_files(cluster) == []
+
+
+async def test_return_from_a_lost_shared_root_disk_leaves_nothing(cluster: OperatedCluster) -> None:
+    await cluster.add_shared_pool()
+    await cluster.run("vm create db --memory 64MiB --image tiny --pool shared")
+    await cluster.run("vm backup create db")
+    newest = cluster.write("db", "newest")
+    await cluster.run("vm stop db --force")
+    await cluster.run("vm backup restore db --replace")
+    former = await old_disk(cluster, OldDiskCause.RESTORE)
+    cluster.files("db")[0].unlink()
+    await cluster.run(f"vm recover db --old-disk {former.id}")
+    assert (cluster.read("db"), list(cluster.root.rglob("old-*"))) == (newest, [])
+
+
+async def test_needed_old_disk_does_not_expire(cluster: OperatedCluster) -> None:
+    await written_after_backup(cluster)
+    await cluster.run("vm backup restore db --replace")
+    former = await old_disk(cluster, OldDiskCause.RESTORE)
+    cluster.files("db")[0].unlink()
+    await cluster.run("vm start db", code=None)
+    await cluster.until(lambda: lost_disks(cluster.vm("db")))
+    ports = reconcile_ports(cluster["node1"])
+    loop = RetentionLoop(ports, lambda: former.expires_at_ms, on_failure=pytest.fail)
+    await loop._expire(former)
+    assert not cluster.state.old_disks[former.id].deleting
 
 
 async def replicated_after_backup(cluster: OperatedCluster) -> list[str]:

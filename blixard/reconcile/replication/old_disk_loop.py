@@ -197,6 +197,9 @@ class OldDiskLoop:
             rest = guest_data.vm_files(ports.pools.paths, old_disk.vm)
             await ports.gate.admit(rest, Cause.ORDERED, ends_guest=True)
             await ports.backend.undefine(old_disk.vm, str(ports.files(old_disk.vm).directory))
+            # The directory of a lost root disk in a shared pool would stay without a record.
+            for layout in () if kept.paths else await old_disk_layouts(ports, old_disk):
+                await in_thread(partial(old_disks.remove, layout, old_disk.id))
         await self._report_split_brain(old_disk.id)
         _log.info("set old disks aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)
         await ports.propose(
@@ -287,7 +290,7 @@ class OldDiskLoop:
         required = await old_disk_layouts(self._ports, old_disk)
         # Also clean the other available pools, because an interrupted disk move can leave a
         # directory there that contains no disk.
-        layouts = (*required, *await pools.available_layouts())
+        layouts = (*required, *await pools.available_layouts(with_shared=True))
         data = guest_data.old_disk(pools.paths, old_disk, layouts)
         await self._ports.gate.admit(data, Cause.ORDERED)
         for layout in layouts:

@@ -22,6 +22,7 @@ from blixard.state.old_disk_return import return_from_removed_node
 from blixard.state.pools import records as pools
 from blixard.state.pools.disks import has_shared_disk
 from blixard.state.replay_levels import INTEGRITY_LEVEL
+from blixard.state.replication import replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
@@ -149,7 +150,7 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     volumes are removed, as are the images that only this node stored. The node is no longer listed
     as a holder of any other image. VMs whose home was this node no longer have a home.
     """
-    state = retention.without_node(state, node)
+    state = replaced_disks.without_node(retention.without_node(state, node), node)
     state = pools.without_node(_with_survivors_reassigned(state, node), node)
     if node in state.vms_by_node:
         state = vm_table.with_all_vms(state, [vm for vm in state.vms.values() if vm.node != node])

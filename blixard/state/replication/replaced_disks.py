@@ -31,6 +31,7 @@ from blixard.state.pools.disks import disks_of
 from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 from blixard.state.replication import former_roots, old_disks
 from blixard.state.replication.last_copies import disks_at_risk_reason
+from blixard.state.replication.old_disk_contents import disk_name, shared_pools
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import rollbacks
 
@@ -161,6 +162,20 @@ def after_purge(state: ClusterState, vm: VmRecord) -> ClusterState:
         was_requested = disk.expires_at_ms or disk.cause is OldDiskCause.REBUILD
         if (disk.vm, disk.owner) == (vm.uuid, vm.owner) and was_requested:
             table = table.insert(key, replace(disk, deleting=True))
+    return replace(state, old_disks=table)
+
+
+def without_node(state: ClusterState, node: str) -> ClusterState:
+    """Give the shared part of a removed node's old disks to a node that can use their pools."""
+    table = state.old_disks
+    for key, disk in state.old_disks.items():
+        pools = shared_pools(state, disk) if disk.node == node and disk.paths else {}
+        users = [set(state.pools[pool].verified) - {node} for pool in pools.values()]
+        if users and (others := set.intersection(*users)):
+            vm = state.vms.get(disk.vm)
+            heir = vm.node if vm and vm.node in others else min(others)
+            paths = tuple(path for path in disk.paths if disk_name(path) in pools)
+            table = table.insert(key, replace(disk, node=heir, paths=paths))
     return replace(state, old_disks=table)
 
 
