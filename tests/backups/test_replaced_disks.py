@@ -294,7 +294,7 @@ async def test_shared_old_disk_outlives_its_node(cluster: OperatedCluster) -> No
     await cluster.run("cluster remove node2")
     assert cluster.state.old_disks[former.id].node == "node1"
     await cluster.run(f"vm old-disk delete {former.id}")
-    assert old_files(cluster) == []
+    assert list((cluster.root / "shared").rglob("old-*")) == []
 
 
 async def test_return_from_a_lost_shared_root_disk_leaves_nothing(cluster: OperatedCluster) -> None:
