@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -68,7 +69,7 @@ async def _keep_if_diverged(ports: ReconcilePorts, uuid: str) -> None:
 
 def _plan(ports: ReconcilePorts, uuid: str) -> OldDiskRecord | None:
     vm = ports.state().vms.get(uuid)
-    return vm and vm.diverged_replica_on(ports.node)
+    return None if vm is None else vm.diverged_replica_on(ports.node)
 
 
 async def _keep(ports: ReconcilePorts, replica: Replica, plan: OldDiskRecord) -> None:
@@ -76,11 +77,11 @@ async def _keep(ports: ReconcilePorts, replica: Replica, plan: OldDiskRecord) ->
         index = await in_thread(partial(index_file.read, replica.directory))
     except ReplicaDamagedError:
         return  # Only the index tells which file is which disk.
-    if (point := index.whole) is None or not plan.origin:
+    if (point := index.whole) is None or (origin := plan.origin) is UNSET:
         return
     # A restored state can repeat a plan for a later replica, whose files need other paths.
     digest = hashlib.sha256(f"{plan.id} {point.checkpoint}".encode()).hexdigest()
-    plan, origin, is_damaged = replace(plan, id=digest[:ID_CHARACTERS]), plan.origin, False
+    plan, is_damaged = replace(plan, id=digest[:ID_CHARACTERS]), False
     if plan.id not in ports.state().old_disks:  # Otherwise the files may have begun to move.
         is_damaged = not await _prepare(ports, replica)
     paths, pool = ports.pools.paths, guest_data.pool_of(ports.pools.paths, replica.directory)
