@@ -14,7 +14,7 @@ from typing import NamedTuple
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host import live_disks, streaming_disk
 from blixard.hypervisor.host.files import file_errors, make_directory, remove_directory
-from blixard.hypervisor.host.layout import DiskLayout, Layout, RbdLayout, VmFiles
+from blixard.hypervisor.host.layout import DiskLayout, Layout, RbdLayout, VmFiles, is_file
 from blixard.model.errors import BlixardError, Code
 
 _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
@@ -133,8 +133,9 @@ def put_back(
 def _discard_interrupted_work(files: VmFiles) -> None:
     """Remove the files that refer to the domain and the snapshots of the VM's earlier stay."""
     make_directory(files.directory)
-    streaming_disk.discard_copy(files)
-    streaming_disk.commit(files)
+    if is_file(files.disk):
+        streaming_disk.discard_copy(files)
+        streaming_disk.commit(files)
     unused_root = {VmFiles(files.directory).disk} - {files.disk}
     notes = files.move_note, files.rollback_note, files.snapshot_note, files.switch_note
     for path in (*unused_root, *notes, files.switch_scratch, *files.snapshot_states()):

@@ -14,7 +14,6 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import StoredDisk, disks_in, problem_on
 from blixard.state.pools.replicas import without_lost_replicas
-from blixard.state.replication.old_disk_contents import shared_pools
 
 RuleResult = tuple[ClusterState, str]
 POOLS_MAX = 64
@@ -57,7 +56,7 @@ def drop(state: ClusterState, command: c.Command, body: DropPool) -> RuleResult:
         message = f"pool {body.name} holds {disks}: move or delete the disks first"
         raise Refused(Code.FAILED_PRECONDITION, message, field="name")
     for key, old_disk in sorted(state.old_disks.items()):
-        is_in_pool = body.name in shared_pools(state, old_disk).values()
+        is_in_pool = pool.spec.shared and any(pool.id in path for path in old_disk.paths)
         if is_in_pool and not problem_on(pool, old_disk.node):
             message = f"pool {body.name} holds old disk {key}: delete the old disk first"
             raise Refused(Code.FAILED_PRECONDITION, message, field="name")

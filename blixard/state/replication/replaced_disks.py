@@ -153,18 +153,6 @@ def with_expiry(before: ClusterState, after: ClusterState, cause: OldDiskCause) 
     return replace(after, old_disks=table)
 
 
-def after_purge(state: ClusterState, vm: VmRecord) -> ClusterState:
-    """Delete the disks that the requests of a permanently deleted VM have replaced."""
-    if state.level < RELEASE_0_20_LEVEL:
-        return state
-    table = state.old_disks
-    for key, disk in state.old_disks.items():
-        was_requested = disk.expires_at_ms or disk.cause is OldDiskCause.REBUILD
-        if (disk.vm, disk.owner) == (vm.uuid, vm.owner) and was_requested:
-            table = table.insert(key, replace(disk, deleting=True))
-    return replace(state, old_disks=table)
-
-
 def without_node(state: ClusterState, node: str) -> ClusterState:
     """Give the shared part of a removed node's old disks to a node that can use their pools."""
     table = state.old_disks

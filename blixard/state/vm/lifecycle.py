@@ -40,7 +40,6 @@ from blixard.state.replay_levels import (
     TAKEN_LEVEL,
     USER_DATA_LEVEL,
 )
-from blixard.state.replication import replaced_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import (
     addresses,
@@ -332,7 +331,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleRes
     vm = permits.require_vm(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
-    state = replaced_disks.after_purge(_without_temporary_volumes(state, vm), vm)
+    state = retention.without_replaced_disks(_without_temporary_volumes(state, vm), vm)
     return vm_table.remove(clones.release_cloned_volumes(state, vm, deleting=True), vm), vm.uuid
 
 

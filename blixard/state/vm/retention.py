@@ -24,11 +24,14 @@ from blixard.model.replicated.live_copy import ReturningSettings
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
-from blixard.model.vm_recovery import RecoveryRecord
+from blixard.model.vm_recovery import OldDiskCause, RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
-from blixard.state.replay_levels import RETAINED_DAMAGE_LEVEL, RETAINED_SNAPSHOTS_LEVEL
-from blixard.state.replication import replaced_disks
+from blixard.state.replay_levels import (
+    RELEASE_0_20_LEVEL,
+    RETAINED_DAMAGE_LEVEL,
+    RETAINED_SNAPSHOTS_LEVEL,
+)
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 from blixard.state.vm.verification import lasting_verdict
@@ -196,7 +199,19 @@ def remove(state: ClusterState, command: c.Command, body: RemoveDeletedVm) -> Ru
     deleted = state.deleted_vms.get(body.uuid)
     if deleted is None or not deleted.purging:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {body.uuid} is not being purged")
-    return without_record(replaced_disks.after_purge(state, deleted.vm), body.uuid), body.uuid
+    return without_record(without_replaced_disks(state, deleted.vm), body.uuid), body.uuid
+
+
+def without_replaced_disks(state: ClusterState, vm: VmRecord) -> ClusterState:
+    """Delete the disks that the requests of a permanently deleted VM have replaced."""
+    if state.level < RELEASE_0_20_LEVEL:
+        return state
+    table = state.old_disks
+    for key, disk in state.old_disks.items():
+        was_requested = disk.expires_at_ms or disk.cause is OldDiskCause.REBUILD
+        if (disk.vm, disk.owner) == (vm.uuid, vm.owner) and was_requested:
+            table = table.insert(key, replace(disk, deleting=True))
+    return replace(state, old_disks=table)
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:
