@@ -457,7 +457,7 @@ async def prepare(node: InProcessNode) -> None:
 
 async def prepare_failover(node: InProcessNode) -> str:
     """Create, once, the VM `lost` with a replica on n4 and an old disk; return the disk's ID."""
-    if not node.state.old_disks:
+    if not any(old_disk.name == "found" for old_disk in node.state.old_disks.values()):
         replica = StandbyRecord(node="n4", checkpoint="one", taken_at_ms=1)
         template = replace(node.vm("plain"), node="n5", report=VmReport(), standbys=(replica,))
         for body in (
