@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.requests.offsite import SetOffsiteCopyRequest
 from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.sparse_json import given_fields
 from blixard.schema.methods import Method
@@ -23,6 +24,7 @@ NEW_METHODS: frozenset[str] = frozenset()
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks"}),
+    SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 
