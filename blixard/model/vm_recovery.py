@@ -15,6 +15,9 @@ from blixard.model.image import ImageFormat
 from blixard.model.tenant import named
 from blixard.model.verification import VerificationRecord
 
+OLD_DISK_DAYS = 7
+"""How long a disk is kept after a request has replaced it."""
+
 
 class RecoveryRecord(Value, frozen=True):
     """A VM's failover away from node `source`. `epoch` is the epoch of the new run permit.
@@ -75,6 +78,16 @@ class OldDiskState(StrEnum):
     REMOVED = "removed"  # its node was removed from the cluster; undone if the node rejoins
 
 
+class OldDiskCause(StrEnum):
+    """Why a VM no longer uses an old disk."""
+
+    FAILOVER = "failover"
+    REBUILD = "rebuild"
+    RESTORE = "restore"
+    RETURN = "return"  # the VM has returned to another old disk
+    REPLICA = "replica"  # a replica, whose VM has continued from older data
+
+
 class BaseImage(Value, frozen=True):
     """The image of a root disk. `key` is ``NAME:VERSION``, or '' for an empty disk."""
 
@@ -86,11 +99,13 @@ class OldDiskOrigin(Value, frozen=True):
     """What was known about a VM's disks when they became an old disk.
 
     :param data_at_ms: the latest time at which the guest can have written to the disks.
-    :param pools: the local pool of each disk, by volume name. The root disk's name is ''.
+    :param pools: the pool of each disk that stays behind, by volume name; '' names the root disk.
     :param verification: the result of a verification that found damage or did not finish.
     :param is_diverged: whether a recovery has continued from another copy, which may lack writes.
     :param image: set once the VM has changed to another image.
     :param is_root_only: True if the VM has kept its volumes, as in a rebuild; otherwise UNSET.
+    :param cause: UNSET after a failover, and before level 24.
+    :param expires_at_ms: UNSET if the old disk stays until someone deletes it.
     """
 
     data_at_ms: int
@@ -102,10 +117,12 @@ class OldDiskOrigin(Value, frozen=True):
     is_diverged: bool | UnsetType = UNSET
     image: BaseImage | UnsetType = UNSET
     is_root_only: bool | UnsetType = UNSET
+    cause: OldDiskCause | UnsetType = UNSET
+    expires_at_ms: int | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):
-    """The files that a VM left on `node` when it failed over or was rebuilt.
+    """The disks that a VM left on `node` when it got other disks.
 
     `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
     volume that failed over with the VM to its name.
@@ -120,6 +137,8 @@ class OldDiskRecord(Value, frozen=True):
     and `origin` are always UNSET before level 21.
 
     `has_no_files` is True if the record stays only to report a split brain on shared disks.
+
+    Add new fields to `origin`: a 16th field would change the MessagePack header of stored records.
     """
 
     id: str
@@ -137,6 +156,20 @@ class OldDiskRecord(Value, frozen=True):
     origin: OldDiskOrigin | UnsetType = UNSET
     data_lost: bool | UnsetType = UNSET
     has_no_files: bool | UnsetType = UNSET
+
+    @property
+    def expires_at_ms(self) -> int:
+        """When the old disk is deleted, or 0. No request has given up a split brain's writes."""
+        if self.split_brain_at_ms or not self.origin:
+            return 0
+        return self.origin.expires_at_ms or 0
+
+    @property
+    def cause(self) -> OldDiskCause:
+        """Why the VM no longer uses the disks."""
+        if self.origin and self.origin.cause:
+            return self.origin.cause
+        return OldDiskCause.REBUILD if self.is_root_only else OldDiskCause.FAILOVER
 
     @property
     def data_at_ms(self) -> int:
@@ -165,7 +198,7 @@ class OldDiskRecord(Value, frozen=True):
 
 
 class OldDisk(Value, frozen=True):
-    """The public view of an old disk: the files that a VM left behind when it failed over.
+    """The public view of an old disk: the disks that a VM left behind when it got others.
 
     The VM `name` left its root disk and volumes on `node` at `at_ms`. `paths` are their files on
     that node.
@@ -173,8 +206,9 @@ class OldDisk(Value, frozen=True):
     `split_brain_at_ms` is when that node found the guest still running after the failover, and
     stopped it; 0 if it did not. `needed` means that the disk may have the VM's best intact data.
     `vm_name` is the VM's current name; '' if the VM was deleted or has changed tenants.
-    `root_only` marks the former root disk of a rebuild. `image` is the image that the old disk is
-    based on, if the VM has changed to another image since.
+    `root_only` means that the VM has kept its volumes. `image` is the image that the old disk is
+    based on, if the VM has changed to another image since. `expires_at_ms` is 0 for an old disk
+    that stays until someone deletes it.
     """
 
     id: str = ""
@@ -190,6 +224,8 @@ class OldDisk(Value, frozen=True):
     vm_name: str = ""
     root_only: bool = False
     image: str = ""
+    cause: OldDiskCause = OldDiskCause.FAILOVER
+    expires_at_ms: int = 0
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
@@ -265,6 +301,19 @@ class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):
     id: str
     paths: tuple[str, ...] = ()
     size_bytes: int = 0
+
+
+class KeepOldDisk(Value, frozen=True, tag="keep_old_disk"):
+    """Records an old disk whose files the proposer is about to rename. Can be repeated."""
+
+    old_disk: OldDiskRecord
+
+
+class ReleaseReplica(Value, frozen=True, tag="release_replica"):
+    """Reports that the proposer no longer has the diverged replica of the planned old disk `id`."""
+
+    uuid: str
+    id: str
 
 
 class ReportSplitBrain(Value, frozen=True, tag="report_split_brain"):

@@ -93,7 +93,7 @@ from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import ceph_clients
 from blixard.state.pools import records as pools
 from blixard.state.recovery import catch_up
-from blixard.state.replication import old_disks, split_brains
+from blixard.state.replication import old_disks, replaced_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import (
     addresses,
@@ -520,7 +520,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
         permits.check_proposer,
     ),
     rollback_commands.KeepRolledBackDisks: CommandSpec(
-        rollbacks.keep,
+        replaced_disks.keep_rolled_back,
         audit_descriptions.vm_resource,
         rollbacks.keep_audit_fields,
     ),
@@ -560,6 +560,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
     recovery.ReportOldDisk: CommandSpec(
         old_disks.report, "", check_proposer=old_disks.check_proposer
     ),
+    recovery.KeepOldDisk: CommandSpec(
+        replaced_disks.keep,
+        "",
+        check_proposer=replaced_disks.check_proposer,
+    ),
+    recovery.ReleaseReplica: CommandSpec(replaced_disks.release_replica, ""),
     recovery.ReportSplitBrain: CommandSpec(
         split_brains.report,
         split_brains.audit_resource,

@@ -103,8 +103,10 @@ from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
     FinishRecovery,
+    KeepOldDisk,
     RebuildVm,
     RecoverVm,
+    ReleaseReplica,
     ReportOldDisk,
     ReportSplitBrain,
     ReturnToOldDisk,
@@ -829,6 +831,8 @@ Body = (
     | RebuildVm
     | FinishRecovery
     | ReportOldDisk
+    | KeepOldDisk
+    | ReleaseReplica
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage

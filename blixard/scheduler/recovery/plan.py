@@ -90,6 +90,8 @@ def _deletions(state: ClusterState, now_ms: int) -> Iterator[str]:
     for old in state.old_disks.values():
         if old.deleting:
             yield f"old disk {old.id} of VM {old.name} on {old.node}, as requested"
+        elif 0 < old.expires_at_ms <= now_ms:
+            yield f"old disk {old.id} of VM {old.name} on {old.node}, which has expired"
     for name, schedule in state.schedules.items():
         if (rules := schedule.spec.keep.summary) and not schedule.spec.paused:
             yield (

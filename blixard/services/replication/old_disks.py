@@ -85,4 +85,6 @@ def _old_disk_view(disk: OldDiskRecord, state: ClusterState) -> OldDisk:
         vm_name=vm.name if (vm := state.vms.get(disk.vm)) and vm.owner == disk.owner else "",
         root_only=disk.is_root_only,
         image=disk.origin.image.key if disk.origin and disk.origin.image else "",
+        cause=disk.cause,
+        expires_at_ms=disk.expires_at_ms,
     )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.offsite import SetOffsiteCopyRequest
@@ -21,6 +22,8 @@ from blixard.state.feature_levels import is_too_old_to_serve, nodes_to_upgrade, 
 NEW_METHODS: frozenset[str] = frozenset()
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    r.RecoverVmRequest: frozenset({"tenant"}),
+    r.RestoreVmRequest: frozenset({"discard_disks"}),
     SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""

@@ -55,6 +55,11 @@ def drop(state: ClusterState, command: c.Command, body: DropPool) -> RuleResult:
     ):
         message = f"pool {body.name} holds {disks}: move or delete the disks first"
         raise Refused(Code.FAILED_PRECONDITION, message, field="name")
+    for key, old_disk in sorted(state.old_disks.items()):
+        is_in_pool = pool.spec.shared and any(pool.id in path for path in old_disk.paths)
+        if is_in_pool and not problem_on(pool, old_disk.node):
+            message = f"pool {body.name} holds old disk {key}: delete the old disk first"
+            raise Refused(Code.FAILED_PRECONDITION, message, field="name")
     state = without_lost_replicas(state, pool, lambda node: False, "name")
     return replace(state, pools=state.pools.remove(body.name)), body.name
 

@@ -331,7 +331,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> RuleRes
     vm = permits.require_vm(state, body.uuid)
     if not vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
-    state = _without_temporary_volumes(state, vm)
+    state = retention.without_replaced_disks(_without_temporary_volumes(state, vm), vm)
     return vm_table.remove(clones.release_cloned_volumes(state, vm, deleting=True), vm), vm.uuid
 
 

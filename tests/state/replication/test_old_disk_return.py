@@ -64,7 +64,7 @@ def finished(state: ClusterState) -> ClusterState:
 @pytest.mark.parametrize(
     ("values", "message"),
     [
-        ({"root_location": DiskLocation(pool="nas", is_shared=True)}, "local storage first"),
+        ({"root_location": DiskLocation(pool="nas", is_shared=True)}, "must be on node n1"),
         ({"image_sha256": "cd" * 32}, "another base image"),
         ({"disk_bytes": 0}, "grow the VM's root disk"),
         ({"deleting": True}, "being deleted"),

@@ -78,7 +78,7 @@ options:
   replace:
     description:
       - Restore in place. On every run, the disks and the definition of the existing VM are replaced
-        with those of the backup. The VM's current data is lost.
+        with those of the backup. The VM's current disks become an old disk, which expires after seven days.
       - The VM must be stopped and must have no snapshots.
       - Without O(backup), only a backup that this cluster took of this VM is used. If the name
         matches only backups of an earlier VM or of another cluster, the task fails and lists their
@@ -118,6 +118,11 @@ options:
     type: bool
     default: false
     version_added: "0.17.0"
+  discard_disks:
+    description: With O(replace), delete the replaced disks permanently. By default they stay for seven days as an old disk.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   live:
     description:
       - Start the restored VM at once, and copy its disks in the background. Implies O(start), and needs local pools.
