@@ -191,7 +191,7 @@ _VM = Group(
         ),
         "Import and export": (
             *_commands("vm.import_export", "import export"),
-            *_commands("vm.adopt", "adopt discard"),
+            *_commands("vm.adopt", "adopt"),
         ),
     },
 )
@@ -220,7 +220,6 @@ _POOL = _group(
     Choose a pool, or move a root disk, with 'blixard vm update NAME --pool POOL'.
     """,
     *_commands("cluster.pool", "create list show update delete accept-empty"),
-    *_commands("cluster.orphans", "orphans adopt"),
     *_commands("cluster.pool_import", "import"),
 )
 _VOLUME = _group(
@@ -235,18 +234,9 @@ _UNUSED = _group(
     "unused",
     """List, take back or delete the data that no VM uses.
 
-    The list has deleted VMs, old disks, the trash, orphans, and the disks of other clusters.
+    The list has deleted VMs, old disks, the trash, orphans, and other clusters' or nodes' disks.
     """,
     *_commands("cluster.unused", "list adopt delete"),
-)
-_TRASH = _group(
-    "trash",
-    """Manage data that a node has set aside or refuses to delete.
-
-    A cleanup moves data without a record to the trash, where the data expires. For deleted VMs,
-    see 'blixard vm undelete'. 'blixard unused list' shows both.
-    """,
-    *_commands("cluster.trash", "list add restore purge"),
 )
 _NETWORK = _group(
     "network",
@@ -455,7 +445,6 @@ ROOT = Group(
             _POOL,
             _VOLUME,
             _UNUSED,
-            _TRASH,
             _NETWORK,
             _SECURITY_GROUP,
             _DEVICE,

@@ -38,7 +38,6 @@ from blixard.client.calls.schedules import ScheduleCalls
 from blixard.client.calls.security_groups import SecurityGroupCalls
 from blixard.client.calls.sessions import SessionCalls
 from blixard.client.calls.snapshots import SnapshotCalls
-from blixard.client.calls.trash import TrashCalls
 from blixard.client.calls.unused_data import UnusedDataCalls
 from blixard.client.calls.usage import UsageCalls
 from blixard.client.calls.vm_backups import VmBackupCalls
@@ -63,7 +62,6 @@ class AsyncClient(
     MaintenanceCalls,
     RestorePauseCalls,
     LostDiskCalls,
-    TrashCalls,
     UnusedDataCalls,
     VmRecoveryCalls,
     HaCalls,

@@ -26,7 +26,7 @@ class TrashState(StrEnum):
 
     REFUSED = "refused"  # in place, because the node has refused to delete or overwrite it
     TRASHED = "trashed"  # in the trash until it expires
-    RESTORED = "restored"  # back in place, and exempt from cleanups
+    RESTORED = "restored"  # put back in place by version 0.19.0, and exempt from cleanups
 
 
 class RefusalReason(StrEnum):

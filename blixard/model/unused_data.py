@@ -6,6 +6,9 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 
+HAS_DRIVE_OF = "has the drive of"
+"""Marks the problem of a pool whose path has the files of another member."""
+
 
 class UnusedKind(StrEnum):
     """Why data is unused."""
@@ -15,6 +18,7 @@ class UnusedKind(StrEnum):
     OLD_DISK = "old_disk"
     TRASH = "trash"
     OTHER_CLUSTER = "other_cluster"  # under a pool's path, in the directory of another pool
+    OTHER_NODE = "other_node"  # on the pool drive of another member
 
 
 class UnusedData(Value, frozen=True):
@@ -28,6 +32,8 @@ class UnusedData(Value, frozen=True):
     :param note: what to know before running a command, or why a command is missing.
     :param is_adoptable: AdoptUnusedData accepts the entry.
     :param is_importable: an import of the pool adopts the entry. A VM brings its volumes along.
+    :param expires_at_ms: when the node deletes the data by itself, or 0.
+    :param is_protected: the data's description has a deletion protection.
     """
 
     id: str = ""
@@ -44,3 +50,5 @@ class UnusedData(Value, frozen=True):
     note: str = ""
     is_adoptable: bool = False
     is_importable: bool = False
+    expires_at_ms: int = 0
+    is_protected: bool = False

@@ -200,13 +200,6 @@ class ReplicaStore:
             await lending.create_from_disks(replica, point, files, boot_state)
             return await in_thread(replica.size_bytes)
 
-    async def merge(self, uuid: str) -> None:
-        """Write the received changes into the disks, so that other programs can read the disks."""
-        async with self.open_replica(uuid) as replica:
-            await self.load(replica)
-            if replica.index.deltas and replica.index.sealed is None:
-                await replica.merge()
-
     async def unshare(self, uuid: str) -> None:
         """Replace the hard links that `create_from_disks` made with copies.
 

@@ -18,13 +18,13 @@ from blixard.model.machine_layout import MachineLayout
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.firmware_state import FirmwareStateRecord
+from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, DiskSpec, SnapshotState, VmSpec
-from blixard.model.volume import VolumeRecord
-from blixard.scheduler.orphans import FoundDisk
+from blixard.model.volume import MIB, VolumeRecord
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.machine_layout import restored_layout
 from blixard.scheduler.vm.undelete import missing_networks, plan_undelete
@@ -33,26 +33,43 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.pools.disks import new_location
 from blixard.state.recovery.volume_records import substitute_name
+from blixard.state.vm.lost_disks import is_volume_lost, lost_disks
+
+
+class FoundDisk(NamedTuple):
+    """A disk without a record."""
+
+    pool: str
+    uuid: str
+    size_bytes: int
+    image_sha256: str
+
+    @property
+    def size_mib(self) -> int:
+        """The size, rounded up."""
+        return -(-self.size_bytes // MIB)
 
 
 class Adoption(NamedTuple):
     """The facts about a root disk. The `uuid` of each disk is the UUID that the disk will have.
 
     :param vm: the described record, or None.
-    :param volumes: the volumes that were found, by their former name, with their described records.
+    :param volumes: the volumes that were found, by their former name, with any described record.
     :param images: the images in the node's store or in the pool, by SHA-256. The records have no
         name, and list the node only if its store has the image.
     :param user_data: None if this cluster cannot decrypt the VM's user-data.
+    :param settings: the spec's `given` fields, the tenant and the rest of what the caller wants.
     """
 
     node: str
     disk: FoundDisk
     vm: VmRecord | None
-    volumes: Mapping[str, tuple[FoundDisk, VolumeRecord]]
+    volumes: Mapping[str, tuple[FoundDisk, VolumeRecord | None]]
     images: Mapping[str, ImageRecord]
     user_data: str | None
     new_name: str
     without_nics: bool
+    settings: DesiredVm
 
 
 class AdoptionPlan(NamedTuple):
@@ -63,11 +80,31 @@ class AdoptionPlan(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
+def plan_replacement(
+    state: ClusterState, pool: str, uuid: str, name: str, *, is_volume: bool
+) -> ReplaceLostDisk | None:
+    """Plan that an orphan in a shared pool replaces the lost disk of `name`, if there is one."""
+    if not is_volume:
+        vm = state.vm(name)
+        is_lost = vm is not None and vm.uuid == uuid and "" in lost_disks(vm)
+        return ReplaceLostDisk(uuid=uuid, pool=pool) if is_lost else None
+    if (old := state.volumes.get(name)) and is_volume_lost(old, state.vm_by_volume(name)):
+        return ReplaceLostDisk(uuid=old.uuid, volume=name, new_uuid=uuid, pool=pool)
+    return None
+
+
 def plan_volume(
-    state: ClusterState, node: str, disk: FoundDisk, former: VolumeRecord | None, new_name: str
+    state: ClusterState,
+    node: str,
+    disk: FoundDisk,
+    former: VolumeRecord | None,
+    *,
+    new_name: str,
+    tenant: str,
 ) -> AdoptionPlan:
-    """Plan a detached volume."""
-    return AdoptionPlan((), c.CreateVolume(volume=_volume(state, node, disk, former, new_name)))
+    """Plan a detached volume. An empty `tenant` keeps the former tenant."""
+    volume = _volume(state, node, disk, former, new_name=new_name, tenant=tenant)
+    return AdoptionPlan((), c.CreateVolume(volume=volume))
 
 
 def plan_vm_adoption(state: ClusterState, adoption: Adoption) -> AdoptionPlan:
@@ -75,19 +112,22 @@ def plan_vm_adoption(state: ClusterState, adoption: Adoption) -> AdoptionPlan:
 
     :raises BlixardError: if the cluster cannot take the VM.
     """
+    settings = adoption.settings
+    if adoption.vm is not None and settings.tenant:
+        adoption = adoption._replace(vm=replace(adoption.vm, tenant=stored(settings.tenant)))
     disk, former = adoption.disk, adoption.vm
-    name = adoption.new_name or _free_name(former.name if former else "", disk.uuid, state.vm_names)
+    name = adoption.new_name or free_name(former.name if former else "", disk.uuid, state.vm_names)
     validate.vm_name(name, "new_name")
     if state.vm(name) is not None:
         message = f"VM {name} already exists: choose another name"
         raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
-    tenant = former.owner if former else ""
+    tenant = former.owner if former else settings.tenant
     state, new_images, keys = _with_images(state, adoption, name)
     if disk.image_sha256 not in {EMPTY_BASE_SHA256, *keys}:
-        message = f"the disk is based on the image sha256:{disk.image_sha256}: import that first"
+        message = f"the disk needs the image sha256:{disk.image_sha256}: import or adopt that first"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     volumes = {
-        old_name: _volume(state, adoption.node, found, record, "")
+        old_name: _volume(state, adoption.node, found, record, tenant=settings.tenant)
         for old_name, (found, record) in adoption.volumes.items()
     }
     spec, given = VmSpec(name=name), frozenset({"image", "pool", "disk_mib"})
@@ -96,15 +136,19 @@ def plan_vm_adoption(state: ClusterState, adoption: Adoption) -> AdoptionPlan:
     if former is not None:
         spec, warnings = _described_spec(state, adoption, former, name, keys)
         given = frozenset(validate.SPEC) - {"name"}
-        disks = tuple(each for each in former.spec.disks if each.volume in volumes)
-        spec = replace(spec, disks=tuple(_attached(each, volumes[each.volume]) for each in disks))
-        if former.layout:
-            saved = replace(former.spec, disks=disks, nics=former.spec.nics[: len(spec.nics)])
-            layout = restored_layout(former.layout, saved, spec, None)
+    disks = tuple(each for each in former.spec.disks if each.volume in volumes) if former else ()
+    others = (DiskSpec(volume=key) for key in sorted(volumes.keys() - {d.volume for d in disks}))
+    attached = tuple(_attached(each, volumes[each.volume]) for each in (*disks, *others))
+    spec = replace(spec, **{field: getattr(settings.spec, field) for field in settings.given})
+    spec, given = replace(spec, disks=attached), given | settings.given | {"disks"}
+    if former is not None and former.layout and len(attached) == len(disks):
+        saved = replace(former.spec, disks=disks, nics=former.spec.nics[: len(spec.nics)])
+        layout = restored_layout(former.layout, saved, spec, None)
     image = keys.get(disk.image_sha256, "")
     spec = replace(spec, image=image, pool=disk.pool, disk_mib=disk.size_mib)
     validate.stored_vm_spec(spec, given - {"image"})
-    desired = DesiredVm(
+    desired = replace(
+        settings,
         spec=spec,
         given=given,
         state=DesiredState.STOPPED,
@@ -126,23 +170,30 @@ def _attached(disk: DiskSpec, volume: VolumeRecord) -> DiskSpec:
     return replace(disk, volume=volume.name, size_mib=volume.size_mib)
 
 
-def _free_name(name: str, uuid: str, taken: Mapping[str, object]) -> str:
+def free_name(name: str, uuid: str, taken: Mapping[str, object]) -> str:
+    """Return the former name, with a suffix if that name is taken."""
     return name if name and name not in taken else substitute_name(name or "adopted", uuid, taken)
 
 
 def _volume(
-    state: ClusterState, node: str, disk: FoundDisk, former: VolumeRecord | None, new_name: str
+    state: ClusterState,
+    node: str,
+    disk: FoundDisk,
+    former: VolumeRecord | None,
+    *,
+    new_name: str = "",
+    tenant: str,
 ) -> VolumeRecord:
-    name = new_name or _free_name(former.name if former else "", disk.uuid, state.volumes)
+    name = new_name or free_name(former.name if former else "", disk.uuid, state.volumes)
     validate.volume_name(name, "new_name")
-    if former is not None:
-        validate.tenant(former.owner)
+    if tenant := tenant or (former.owner if former else ""):
+        validate.tenant(tenant)
     return VolumeRecord(
         name=name,
         uuid=disk.uuid,
         node=node,
         size_mib=disk.size_mib,
-        tenant=stored(former.owner) if former else UNSET,
+        tenant=stored(tenant) if tenant else UNSET,
         pool=disk.pool or UNSET,
         file_location=new_location(state, disk.pool),
         deletion_protection=(former and former.deletion_protection) or UNSET,

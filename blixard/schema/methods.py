@@ -147,7 +147,6 @@ def _row(
 _VM = _Service("VmService", ServiceGroup.VM_OPS, ResourceKind.VM)
 _VOLUME = _Service("VolumeService", ServiceGroup.VM_OPS, ResourceKind.VOLUME)
 _IMAGE = _Service("VmImageService", ServiceGroup.VM_IMAGES, ResourceKind.IMAGE)
-_TRASH = _Service("TrashService", ServiceGroup.VM_OPS)
 _UNUSED = _Service("UnusedDataService", ServiceGroup.VM_OPS)
 _OPERATION = _Service("OperationService", ServiceGroup.MIGRATION, ResourceKind.OPERATION)
 _SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
@@ -264,8 +263,6 @@ METHODS: tuple[Method, ...] = (
          group=ServiceGroup.MIGRATION),
     _row(_VM, r.ListForeignDomainsRequest, r.ListForeignDomainsReply, "image.import_path",
          group=ServiceGroup.MIGRATION),
-    _row(_VM, r.DiscardForeignDomainRequest, r.DiscardForeignDomainReply, "image.import_path",
-         _LOCAL, group=ServiceGroup.MIGRATION),
     _row(_VM, r.AdoptVmRequest, r.AdoptProgress, "image.import_path", _REPLICATED, _STREAM,
          group=ServiceGroup.MIGRATION),
     _row(_VM, r.BackupVmRequest, r.BackupVmProgress, "vm.write", _REPLICATED, _STREAM,
@@ -434,10 +431,6 @@ METHODS: tuple[Method, ...] = (
          "notification.write"),
     _row(_NOTIFICATION, r.SendTestNotificationRequest, r.SendTestNotificationReply,
          "notification.write", _LOCAL, waits=True, where=Routing.NODE),
-    _row(_TRASH, r.ListTrashRequest, r.ListTrashReply, "pool.write", where=Routing.NODE),
-    _row(_TRASH, r.AddToTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
-    _row(_TRASH, r.RestoreFromTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
-    _row(_TRASH, r.PurgeTrashRequest, r.TrashReply, "pool.write", _LOCAL, where=Routing.NODE),
     _row(_UNUSED, r.ListUnusedDataRequest, r.ListUnusedDataReply, "pool.write",
          where=Routing.NODE),
     _row(_UNUSED, r.AdoptUnusedDataRequest, r.AdoptUnusedDataReply, "pool.write", _REPLICATED,
@@ -449,10 +442,6 @@ METHODS: tuple[Method, ...] = (
     _row(_POOL, r.AcceptEmptyPoolRequest, r.AcceptEmptyPoolReply, "pool.write", _REPLICATED),
     _row(_POOL, r.GetPoolRequest, r.PoolReply),
     _row(_POOL, r.ListPoolsRequest, r.ListPoolsReply),
-    _row(_POOL, r.ListOrphanedDisksRequest, r.ListOrphanedDisksReply, "pool.write",
-         where=Routing.NODE),
-    _row(_POOL, r.AdoptDiskRequest, r.AdoptDiskReply, "pool.write", _REPLICATED,
-         where=Routing.NODE),
     _row(_POOL, r.CheckPoolPathRequest, r.CheckPoolPathReply, "cluster.migrate",
          needs_quorum=False),
     _row(_POOL, r.CheckCephPoolRequest, r.CheckCephPoolReply, "cluster.migrate",
@@ -473,6 +462,17 @@ METHODS: tuple[Method, ...] = (
 )  # fmt: skip
 
 BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}
+
+PREDECESSORS = {
+    "UnusedDataService/ListUnusedData": ("TrashService/ListTrash", "PoolService/ListOrphanedDisks"),
+    "UnusedDataService/AdoptUnusedData": ("TrashService/RestoreFromTrash", "PoolService/AdoptDisk"),
+    "UnusedDataService/DeleteUnusedData": (
+        "TrashService/AddToTrash",
+        "TrashService/PurgeTrash",
+        "VmService/DiscardForeignDomain",
+    ),
+}
+"""The removed methods whose work a method does. Stored policies and audit records name them."""
 
 
 def method(service: str, name: str) -> Method:

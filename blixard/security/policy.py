@@ -44,7 +44,7 @@ class Permission(StrEnum):
     RETENTION_WRITE = "retention.write"  # set how long deleted VMs are retained
     NOTIFICATION_WRITE = "notification.write"  # list, set, test and delete notification targets
     OFFSITE_WRITE = "offsite.write"  # set, start and delete the off-site copies of backup stores
-    POOL_WRITE = "pool.write"  # create, change and delete storage pools; manage the trash
+    POOL_WRITE = "pool.write"  # create, change and delete storage pools; manage unused data
     DEVICE_WRITE = "device.write"  # create, change and delete device classes
 
 

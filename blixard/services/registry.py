@@ -41,7 +41,6 @@ from blixard.services.replication import rpcs as replication
 from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.tenants import rpcs as tenants
-from blixard.services.trash import rpcs as trash
 from blixard.services.unused import rpcs as unused
 from blixard.services.usage import rpcs as usage
 from blixard.services.usage.service import UsageService
@@ -84,7 +83,6 @@ _SUBJECTS = (
     notifications,
     playbook,
     pools,
-    trash,
     unused,
     problems,
     replication,

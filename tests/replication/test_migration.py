@@ -98,7 +98,10 @@ async def test_a_stopped_vm_migrates_onto_its_replica(guest: Guest) -> None:
 async def test_a_disk_that_has_grown_without_a_write_migrates_onto_its_replica(
     guest: Guest,
 ) -> None:
-    await guest.hosts[guest.replica.node].replicas.merge(guest.uuid)
+    replicas = guest.hosts[guest.replica.node].replicas
+    async with replicas.open_replica(guest.uuid) as replica:
+        await replicas.load(replica)
+        await replica.merge()
     guest.change(spec={"disk_mib": 128}, disk_bytes=128 * MIB)
     await guest.hosts["n1"].backend.grow_disk(guest.uuid, 128 * MIB)
     await guest.replicate()

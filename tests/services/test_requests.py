@@ -260,10 +260,6 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.SetPoolRequest(spec=PoolSpec(name="fresh", path="/nonexistent/a")),
         r.SetPoolRequest(spec=PoolSpec(name="fresh", path="/nonexistent/b")),
     ),
-    "PoolService/AdoptDisk": (
-        r.AdoptDiskRequest("strays", ORPHAN_UUID, VmSpec(name="adopted")),
-        r.AdoptDiskRequest("strays", ORPHAN_UUID, VmSpec(name="x")),
-    ),
     "UnusedDataService/AdoptUnusedData": (
         r.AdoptUnusedDataRequest(id=ORPHAN_UUID),
         r.AdoptUnusedDataRequest(id=ORPHAN_UUID, new_name="x"),
@@ -535,7 +531,7 @@ async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any)
         await prepare_live_copy(node)
     if isinstance(request, r.AcceptEmptyPoolRequest):
         await prepare_empty_pool(node)
-    if isinstance(request, r.AdoptDiskRequest | r.AdoptUnusedDataRequest):
+    if isinstance(request, r.AdoptUnusedDataRequest):
         await prepare_orphan(node)
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
         return [item async for item in node.stream(key, request, **overrides)][-1]

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+from msgspec.structs import replace
 
+from blixard.cli.base import vm_fields
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
+from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import AdoptUnusedDataReply
 from blixard.model.syntax.sizes import format_bytes
+from blixard.model.trash import TRASH_DAYS
 from blixard.model.unused_data import UnusedData, UnusedKind
 
 EntryId = Annotated[
@@ -32,6 +36,11 @@ OldClusterIsOff = Annotated[
     typer.Option("--old-cluster-is-off", help="Confirm that no other cluster can use the data."),
 ]
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the result, but change nothing.")]
+_SETTINGS = {
+    name: option
+    for name, option in vm_fields.CREATE_OPTIONS.items()
+    if name not in {"pool", "disk", "image"}
+}
 
 
 @command("unused list", watchable=True, polled=True)
@@ -57,57 +66,101 @@ async def list_(
     session.show_list(entries, [entry.id for entry in entries], lambda: _text(entries))
 
 
-@command("unused adopt")
+@command("unused adopt", option_groups=vm_fields.OPTION_GROUPS, extra_options=_SETTINGS)
 async def adopt(
     session: Session,
+    /,
     entry_id: EntryId,
     node: Node = "",
     name: Annotated[
         str, typer.Option("--name", metavar="NAME", help="Default: the former name.")
     ] = "",
+    tenant: Annotated[
+        str, typer.Option("--tenant", metavar="TENANT", help="Default: the former tenant.")
+    ] = "",
     without_nics: WithoutNics = False,
     old_cluster_is_off: OldClusterIsOff = False,
+    host_is_off: Annotated[
+        bool,
+        typer.Option(
+            "--host-is-off", help="Confirm that the host that the drive came from is off."
+        ),
+    ] = False,
     dry_run: DryRun = False,
+    **settings: Any,
 ) -> None:
-    """Turn an orphan or a trash entry into a VM or a volume.
+    """Turn an entry into a stopped VM, a volume or an image.
 
-    The VM is stopped, and has the settings, volumes and snapshots that are recorded with its
-    disks. No data is copied.
+    The VM has the settings, volumes and snapshots that are recorded with its disks, unless you
+    give other settings. If NAME has lost its disk, an orphan in a shared pool takes that place.
 
     Examples:
         blixard unused adopt 5d41402abc4b
+        blixard unused adopt 5d41402abc4b --name db2 --firmware uefi
     """
+    spec, mask = vm_fields.spec_from_options(name="adopted", **vm_fields.setting_values(settings))
+    if not node:
+        entry = await _find(session, entry_id, node)
+        entry_id, node = entry.id, entry.node
     reply = await session.client.adopt_unused_data(
         entry_id,
-        node=node or await _node_of(session, entry_id),
+        node=node,
         new_name=name,
         without_nics=without_nics,
         old_cluster_is_off=old_cluster_is_off,
         dry_run=dry_run,
+        spec=replace(spec, name=""),
+        update_mask=mask,
+        tenant=tenant,
+        host_is_off=host_is_off,
     )
-    session.show_result(reply, f"{subject_of(reply)} {'would be' if dry_run else 'is'} adopted")
+    session.show_result(reply, f"{_subject_of(reply)} {'would be' if dry_run else 'is'} adopted")
 
 
-@command("unused delete", prompt="Permanently delete the data of entry {entry_id}")
+async def _describe_loss(session: Session, arguments: dict[str, Any]) -> None:
+    entry = await _find(session, arguments["entry_id"], arguments["node"])
+    facts = (f"{format_bytes(entry.size_bytes)} on {entry.node}", entry.note)
+    subject = f"{entry.origin} ({'; '.join(filter(None, facts))})"
+    question = f"Permanently delete {subject}"
+    if arguments["to_trash"]:
+        question = f"Delete {subject} in {TRASH_DAYS} days"
+    arguments.update(entry_id=entry.id, node=entry.node, question=question)
+
+
+@command("unused delete", prompt="{question}", resolve_arguments=_describe_loss)
 async def delete(
     session: Session,
     entry_id: EntryId,
     node: Node = "",
+    to_trash: Annotated[
+        bool, typer.Option("--to-trash", help=f"Keep the data in the trash for {TRASH_DAYS} days.")
+    ] = False,
     old_cluster_is_off: OldClusterIsOff = False,
+    ignore_protection: Annotated[
+        bool,
+        typer.Option("--ignore-protection", help="Delete data that is protected against deletion."),
+    ] = False,
 ) -> None:
-    """Delete an orphan permanently.
+    """Delete the data of an entry permanently.
 
-    For the other kinds of entries, 'blixard unused list' shows the command.
+    Work that has been waiting for the deletion of the data then continues.
 
     Examples:
         blixard unused delete 5d41402abc4b
+        blixard unused delete 3f9c1a7e52 --to-trash
     """
+    if not node:
+        entry = await _find(session, entry_id, node)
+        entry_id, node = entry.id, entry.node
     reply = await session.client.delete_unused_data(
         entry_id,
-        node=node or await _node_of(session, entry_id),
+        node=node,
         old_cluster_is_off=old_cluster_is_off,
+        to_trash=to_trash,
+        ignore_protection=ignore_protection,
     )
-    session.show_result(reply, f"deleted {', '.join(reply.paths)}")
+    verb = "moved to the trash:" if to_trash else "deleted"
+    session.show_result(reply, f"{verb} {', '.join(reply.paths)}")
 
 
 async def list_entries(session: Session, node: str, pool: str) -> list[UnusedData]:
@@ -131,23 +184,25 @@ async def list_entries(session: Session, node: str, pool: str) -> list[UnusedDat
     return sorted(entries.values(), key=lambda entry: (-entry.size_bytes, entry.name, entry.id))
 
 
-def subject_of(reply: AdoptUnusedDataReply) -> str:
-    """Return how a message refers to the adopted VM or volume."""
+def _subject_of(reply: AdoptUnusedDataReply) -> str:
     if reply.vm is not None:
         return f"VM {reply.vm.spec.name}"
+    if reply.image is not None:
+        return f"image {reply.image.name}:{reply.image.version}"
     return "the data" if reply.volume is None else f"volume {reply.volume.name}"
 
 
-async def _node_of(session: Session, entry_id: str) -> str:
-    entries = await list_entries(session, "", "")
-    matching = [entry for entry in entries if entry_id in {entry.id, entry.uuid}]
+async def _find(session: Session, key: str, node: str) -> UnusedData:
+    entries = await list_entries(session, node, "")
+    matching = [each for each in entries if each.id == key] or [
+        each for each in entries if each.uuid == key
+    ]
     if not matching:
-        message = f"there is no entry {entry_id}: see 'blixard unused list'"
-        raise BlixardError(Code.NOT_FOUND, message)
-    if len({entry.node for entry in matching}) > 1:
-        message = f"several entries have the UUID {entry_id}: give an ID from 'blixard unused list'"
+        raise BlixardError(Code.NOT_FOUND, f"there is no entry {key}: see 'blixard unused list'")
+    if len(matching) > 1:
+        message = f"several entries have the UUID {key}: give an ID from 'blixard unused list'"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
-    return matching[0].node
+    return matching[0]
 
 
 def _text(entries: Sequence[UnusedData]) -> str:
@@ -160,6 +215,8 @@ def _text(entries: Sequence[UnusedData]) -> str:
         details = {
             "paths": " ".join(entry.paths),
             "note": entry.note,
+            "protected": "against deletion" if entry.is_protected else "",
+            "expires": format_time(entry.expires_at_ms) if entry.expires_at_ms else "",
             "take back": entry.restore_command,
             "delete": entry.delete_command,
         }

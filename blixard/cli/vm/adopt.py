@@ -1,4 +1,4 @@
-"""``blixard vm adopt`` and ``discard``: handle libvirt domains that the cluster does not manage."""
+"""``blixard vm adopt``: takes over libvirt domains that the cluster does not manage."""
 
 from __future__ import annotations
 
@@ -148,29 +148,6 @@ async def adopt(
 def show_dry_run(session: Session, vm: Vm) -> None:
     """Print the VM that a dry run would create."""
     session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, exists=False)}")
-
-
-@command("vm discard", prompt="Permanently delete {domain} and its disk")
-async def discard(
-    session: Session,
-    domain: Annotated[
-        str,
-        typer.Argument(
-            metavar="DOMAIN", help="Name of the domain, from 'blixard vm adopt --list'."
-        ),
-    ],
-) -> None:
-    """Delete the leftovers of a VM that the cluster no longer has.
-
-    A host that was removed with --data-lost still has its old domains and volumes when it joins
-    again. This command permanently deletes such a leftover, including its disk. Domains that
-    Blixard did not create are refused.
-
-    Examples:
-        blixard vm discard web1
-    """
-    await session.client.discard_foreign_domain(domain)
-    session.print_status(f"the leftovers of {domain} on this host are deleted")
 
 
 def _table(domains: tuple[ForeignDomain, ...]) -> str:

@@ -1,14 +1,13 @@
-"""Client methods for lost disks, and for disks without a record."""
+"""Client methods for lost disks."""
 
 from __future__ import annotations
 
 from blixard.client.calls.base import Calls
 from blixard.model import requests as r
-from blixard.model.vm import VmSpec
 
 
 class LostDiskCalls(Calls):
-    """AsyncClient's methods for lost and orphaned disks."""
+    """AsyncClient's methods for lost disks."""
 
     async def recreate_vm_disk(
         self, name: str, *, volume: str = "", dry_run: bool = False, firmware_state: bool = False
@@ -20,22 +19,3 @@ class LostDiskCalls(Calls):
         """
         request = r.RecreateVmDiskRequest(name, volume, dry_run, firmware_state)
         return await self._unary(request, r.RecreateVmDiskReply)
-
-    async def orphaned_disks(self, pool: str, *, node: str = "") -> tuple[r.OrphanedDisk, ...]:
-        """List the disks in a shared pool that no VM or volume expects there."""
-        request = r.ListOrphanedDisksRequest(name=pool, node=node)
-        return (await self._unary(request, r.ListOrphanedDisksReply)).disks
-
-    async def adopt_disk(
-        self,
-        pool: str,
-        uuid: str,
-        spec: VmSpec,
-        *,
-        node: str = "",
-        tenant: str = "",
-        dry_run: bool = False,
-    ) -> r.AdoptDiskReply:
-        """Record an orphaned disk as a stopped VM with `spec`, or as the volume `spec.name`."""
-        request = r.AdoptDiskRequest(pool, uuid, spec, node=node, tenant=tenant, dry_run=dry_run)
-        return await self._unary(request, r.AdoptDiskReply)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from blixard.client.calls.base import Calls
 from blixard.model import requests as r
+from blixard.model.vm import VmSpec
 
 
 class UnusedDataCalls(Calls):
@@ -22,10 +25,23 @@ class UnusedDataCalls(Calls):
         without_nics: bool = False,
         old_cluster_is_off: bool = False,
         dry_run: bool = False,
+        spec: VmSpec | None = None,
+        update_mask: Sequence[str] = (),
+        tenant: str = "",
+        host_is_off: bool = False,
     ) -> r.AdoptUnusedDataReply:
-        """Record an entry as a stopped VM or as a volume, with the records in its description."""
+        """Record an entry as a stopped VM, a volume or an image. `spec` overrides settings."""
         request = r.AdoptUnusedDataRequest(
-            node, entry_id, new_name, without_nics, old_cluster_is_off, dry_run
+            node=node,
+            id=entry_id,
+            new_name=new_name,
+            without_nics=without_nics,
+            old_cluster_is_off=old_cluster_is_off,
+            dry_run=dry_run,
+            spec=spec or VmSpec(),
+            update_mask=tuple(update_mask),
+            tenant=tenant,
+            host_is_off=host_is_off,
         )
         return await self._unary(request, r.AdoptUnusedDataReply)
 
@@ -36,7 +52,11 @@ class UnusedDataCalls(Calls):
         node: str = "",
         old_cluster_is_off: bool = False,
         dry_run: bool = False,
+        to_trash: bool = False,
+        ignore_protection: bool = False,
     ) -> r.DeleteUnusedDataReply:
-        """Permanently delete an orphan, or data of another cluster."""
-        request = r.DeleteUnusedDataRequest(node, entry_id, old_cluster_is_off, dry_run)
+        """Permanently delete the data of an entry, or move the data to the trash."""
+        request = r.DeleteUnusedDataRequest(
+            node, entry_id, old_cluster_is_off, dry_run, to_trash, ignore_protection
+        )
         return await self._unary(request, r.DeleteUnusedDataReply)

@@ -150,11 +150,6 @@ class VmCopyCalls(Calls):
         request = r.ListForeignDomainsRequest()
         return (await self._unary(request, r.ListForeignDomainsReply)).domains
 
-    async def discard_foreign_domain(self, domain: str) -> None:
-        """Remove the leftover domain and disk of a VM that the cluster no longer has."""
-        request = r.DiscardForeignDomainRequest(domain=domain)
-        await self._unary(request, r.DiscardForeignDomainReply)
-
     async def adopt_vm(
         self,
         domain: str,

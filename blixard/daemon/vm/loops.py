@@ -258,7 +258,6 @@ class VmLoops:
             descriptions=ports.descriptions,
             captures=ports.captures,
             find_lost_disks=self._vms.find_lost_disks,
-            merge_replica=ports.replicas.merge,
         )
 
     def start(self) -> None:

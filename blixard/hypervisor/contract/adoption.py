@@ -1,7 +1,7 @@
 """Defines the backend calls that inspect and export foreign domains for adoption.
 
 A foreign domain is a domain that this backend does not manage. Adoption creates a Blixard VM from a
-copy of such a domain. `discard_foreign` is the only call that changes a foreign domain.
+copy of such a domain. No call changes a foreign domain.
 """
 
 from __future__ import annotations
@@ -37,13 +37,6 @@ class AdoptionBackend(Protocol):
         self, is_orphaned: OrphanPredicate = never_orphaned
     ) -> tuple[ForeignDomain, ...]:
         """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
-
-    async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
-        """Remove an orphaned domain and its directory, like `Backend.undefine` but by name.
-
-        Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
-        active, or is not orphaned. A domain that was created outside Blixard is never orphaned.
-        """
 
     async def describe_foreign(
         self, name: str, is_orphaned: OrphanPredicate = never_orphaned
@@ -85,24 +78,6 @@ class AdoptionBackend(Protocol):
         Raises NOT_FOUND if the domain does not exist or is not foreign, FAILED_PRECONDITION with
         the reason if it cannot be adopted, and CONFLICT if the disk changed during the export.
         """
-
-
-def require_discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
-    """Return the named domain.
-
-    :raises BlixardError: NOT_FOUND if no domain has the name; FAILED_PRECONDITION if the domain is
-        not orphaned.
-    """
-    for domain in domains:
-        if domain.name == name:
-            if not domain.left_over:
-                message = (
-                    f"domain {name} is not an orphaned Blixard domain: to remove it, run virsh "
-                    f"undefine {name}"
-                )
-                raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
-            return domain
-    raise BlixardError(Code.NOT_FOUND, f"there is no foreign domain {name}", field="domain")
 
 
 def require_adoptable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:

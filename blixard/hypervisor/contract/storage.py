@@ -91,7 +91,7 @@ class StorageDriver(Protocol):
         """Like `size`, but cheap: the result may lack a change that another host has made."""
 
     async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
-        """Return a disk's `size`, and the SHA-256 of the image that a node needs for it, or ''."""
+        """Return a disk's `size`, and the path of the image that a node needs for it, or ''."""
 
     async def used_bytes(self, path: str) -> int:
         """Return the space that a disk and its snapshots take up; 0 for a missing disk."""

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 import msgspec
 
 from blixard.aiokit.tasks import cancel_and_raise
-from blixard.hypervisor.contract.adoption import OrphanPredicate, require_discardable
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Event
 from blixard.hypervisor.contract.events import EventQueue
 from blixard.hypervisor.fake import volumes as fake_volumes
@@ -148,15 +147,6 @@ class FakeBackend(
             async with self._name_lock:
                 self._check_name(domain)
                 await self._save(msgspec.structs.replace(record, domain=domain))
-
-    async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
-        self._begin_call("discard_foreign")
-        orphan = require_discardable(await self.list_foreign(is_orphaned), name)
-        record = self._require_record(orphan.uuid)
-        if record.state in ACTIVE_STATES:
-            message = f"domain {name} is running: shut it down first"
-            raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
-        await self._undefine(orphan.uuid, record.domain.directory)
 
     async def undefine_keeping_files(self, uuid: str, directory: str) -> None:
         check_directory(directory)

@@ -20,7 +20,7 @@ class PlaceholderDriver(DirectoryDriver):
 
     async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
         line: str = await run(partial(_first_line, Path(path)))
-        return int(line.split()[3]), Path(line.partition(" bytes on ")[2]).name
+        return int(line.split()[3]), line.partition(" bytes on ")[2]
 
 
 async def make_placeholder(overlay: Overlay) -> bool:

@@ -13,7 +13,6 @@ from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.disks.flatten import flatten
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import foreign, tpm_state
 from blixard.model.errors import BlixardError, Code
@@ -77,13 +76,3 @@ class AdoptionCalls:
         if complete:
             await asyncio.to_thread(foreign.check_unchanged, path, before)
         return ImageFormat.QCOW2 if complete else None
-
-    async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
-        remove = partial(
-            foreign.discard, name=name, owner=self.client.owner, is_orphaned=is_orphaned
-        )
-        directory = await self.client.guest_pool.call(f"remove domain {name}", remove)
-        await asyncio.to_thread(
-            tpm_state.remove, Path(directory).name, self.client.tpm_state_directory
-        )
-        await remove_storage(directory)

@@ -72,7 +72,7 @@ class DirectoryDriver:
 
     async def size_and_image(self, path: str, run: BlockingRunner) -> tuple[int | None, str]:
         header: Qcow2Header | None = await run(partial(read_header, Path(path)))
-        return (None, "") if header is None else (header.size_bytes, Path(header.backing_path).name)
+        return (None, "") if header is None else (header.size_bytes, header.backing_path)
 
     async def used_bytes(self, path: str) -> int:
         with file_errors(f"examining {path}"):

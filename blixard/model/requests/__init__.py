@@ -40,7 +40,6 @@ from blixard.model.requests.security_group import *
 from blixard.model.requests.session import *
 from blixard.model.requests.snapshot import *
 from blixard.model.requests.token import *
-from blixard.model.requests.trash import *
 from blixard.model.requests.unused_data import *
 from blixard.model.requests.usage import *
 from blixard.model.requests.vm import *

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from blixard.model.base import Value
+from blixard.model.image import Image
 from blixard.model.unused_data import UnusedData
-from blixard.model.vm import Vm
+from blixard.model.vm import Vm, VmSpec
 from blixard.model.volume import Volume
 
 
@@ -23,7 +24,11 @@ class ListUnusedDataReply(Value, frozen=True):
 
 
 class AdoptUnusedDataRequest(Value, frozen=True):
-    """`id` is the ID of an entry, or its UUID. An empty `new_name` keeps the former name."""
+    """`id` is the ID of an entry, or its UUID. An empty `new_name` keeps the former name.
+
+    If `new_name` has lost its disk, an orphan in a shared pool takes that place. `spec` and
+    `tenant` replace what the data's description says.
+    """
 
     node: str = ""
     id: str = ""
@@ -31,23 +36,30 @@ class AdoptUnusedDataRequest(Value, frozen=True):
     without_nics: bool = False
     old_cluster_is_off: bool = False
     dry_run: bool = False
+    spec: VmSpec = VmSpec()
+    update_mask: tuple[str, ...] = ()
+    tenant: str = ""
+    host_is_off: bool = False
 
 
 class AdoptUnusedDataReply(Value, frozen=True):
-    """Has either `vm` or `volume`. `warnings` name what does not come back."""
+    """Has one of `vm`, `volume` and `image`. `warnings` name what does not come back."""
 
     vm: Vm | None = None
     volume: Volume | None = None
     warnings: tuple[str, ...] = ()
+    image: Image | None = None
 
 
 class DeleteUnusedDataRequest(Value, frozen=True):
-    """Permanently deletes an orphan, or data of another cluster."""
+    """Permanently deletes the data of an entry. With `to_trash`, the data expires instead."""
 
     node: str = ""
     id: str = ""
     old_cluster_is_off: bool = False
     dry_run: bool = False
+    to_trash: bool = False
+    ignore_protection: bool = False
 
 
 class DeleteUnusedDataReply(Value, frozen=True):

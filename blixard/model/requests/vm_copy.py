@@ -74,16 +74,6 @@ class ListForeignDomainsReply(Value, frozen=True):
     domains: tuple[ForeignDomain, ...] = ()
 
 
-class DiscardForeignDomainRequest(Value, frozen=True):
-    """`domain` is the libvirt domain's name on the node."""
-
-    domain: str = ""
-
-
-class DiscardForeignDomainReply(Value, frozen=True):
-    """Confirms that the domain and its disk were removed."""
-
-
 class AdoptVmRequest(Value, frozen=True):
     """`domain` is the libvirt domain's name, and `spec.name` is the name of the new VM.
 

@@ -140,4 +140,4 @@ class DeletionGate:
 
 
 def _error(entry: TrashEntry) -> DeletionRefusedError:
-    return DeletionRefusedError(f"{describe_refusal(entry)} (trash entry {entry.id})")
+    return DeletionRefusedError(f"{describe_refusal(entry)} (unused data {entry.id})")

@@ -17,8 +17,6 @@ from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.deletion.guest_data import is_current, record_summary
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.pools.paths import DiskPaths
-from blixard.state.activities import vm_activities
-from blixard.state.activities.kinds import Effect
 
 _log = structlog.get_logger(__name__)
 
@@ -51,45 +49,17 @@ def _is_outdated(gate: DeletionGate, entry: Entry) -> bool:
     return entry.records != record_summary(paths.state, paths.node, entry.data)
 
 
-async def add(gate: DeletionGate, entry: Entry, *, dry_run: bool) -> bool:
-    """Move the data of an entry to the trash, and return whether that is a change."""
-    if entry.state is TrashState.TRASHED:
-        return False
-    if not dry_run:
+async def delete(gate: DeletionGate, entry: Entry, *, to_trash: bool, dry_run: bool) -> None:
+    """Delete the data of an entry, or move the data to the trash."""
+    if to_trash and not dry_run:
         entry = await _finish_restore(gate, entry)
-    findings = await _require_unused(gate, entry)
-    if not dry_run:
-        await gate.trash.add(await gate.trash.new_entry(entry.data, findings))
-    return True
-
-
-async def restore(gate: DeletionGate, entry: Entry, *, dry_run: bool) -> bool:
-    """Move the data of an entry back, and return whether that is a change."""
-    if entry.state is not TrashState.TRASHED:
-        if not dry_run:
-            await _finish_restore(gate, entry)
-        return False
-    if entry.is_purging:
-        raise _precondition(gate, entry, "is being purged")
-    found = await find_disks(gate.ports, entry.trashed_parts + entry.data.parts)
-    for trashed, part in zip(entry.trashed_parts, entry.data.parts, strict=True):
-        if trashed in found and part in found:
-            raise _precondition(gate, entry, f"cannot be restored, because {part.path} exists")
-        if trashed not in found and part not in found:
-            raise _precondition(gate, entry, f"is incomplete: {trashed.path} is missing")
-    if _would_be_overwritten(gate, entry):
-        raise _precondition(gate, entry, "cannot be restored while a record claims its paths")
-    if not dry_run:
-        await gate.trash.restore(entry)
-    return True
-
-
-async def purge(gate: DeletionGate, entry: Entry, *, dry_run: bool) -> bool:
-    """Delete the data of an entry, and return True."""
-    await _require_unused(gate, entry)
-    if not dry_run:
+    findings = await require_unused(gate, entry)
+    if dry_run:
+        return
+    if not to_trash:
         await gate.trash.purge(entry)
-    return True
+    elif entry.state is not TrashState.TRASHED:
+        await gate.trash.add(await gate.trash.new_entry(entry.data, findings))
 
 
 async def run(gate: DeletionGate, now_ms: Callable[[], int]) -> None:
@@ -131,13 +101,13 @@ async def _check_entry(gate: DeletionGate, entry: Entry, now_ms: int) -> None:
     elif entry.is_purging or entry.expires_at_ms <= now_ms:
         await ports.read_index()  # A cluster without quorum may be about to need the data.
         if not rules.must_wait(ports.state(), ports.node, Cause.EXPIRED):
-            await _require_unused(gate, entry, Cause.UNRECORDED)
+            await require_unused(gate, entry, Cause.UNRECORDED)
             await gate.trash.purge(entry)
             ports.audit("PurgeTrash", entry.view(ports.node))
 
 
 async def _finish_restore(gate: DeletionGate, entry: Entry) -> Entry:
-    """Complete a restore that a crash or an error has interrupted."""
+    """Complete a restore from the trash that version 0.19.0 has begun."""
     is_interrupted = entry.state is TrashState.RESTORED and (
         entry.descriptions
         or await find_disks(gate.ports, gate.trash.reachable(entry.trashed_parts))
@@ -145,9 +115,10 @@ async def _finish_restore(gate: DeletionGate, entry: Entry) -> Entry:
     return await gate.trash.restore(entry) if is_interrupted else entry
 
 
-async def _require_unused(
+async def require_unused(
     gate: DeletionGate, entry: Entry, cause: Cause = Cause.DISCARDED
 ) -> Findings:
+    """Examine the data of an entry. Raises FAILED_PRECONDITION if something needs the data."""
     if entry.is_recorded or _is_outdated(gate, entry):
         raise _precondition(gate, entry, "may be needed by a VM")
     kind, parts = entry.data.kind, entry.data.parts
@@ -159,24 +130,6 @@ async def _require_unused(
     if findings.evidence.is_in_use:
         raise _precondition(gate, entry, "is in use")
     return findings
-
-
-def _would_be_overwritten(gate: DeletionGate, entry: Entry) -> bool:
-    """Return whether a migration, a replication or a deletion is about to use the data's paths."""
-    state, node, key = gate.ports.state(), gate.ports.node, entry.data.key
-    if entry.data.kind is TrashKind.REPLICA:
-        return key in state.replicas_by_node.get(node, ())
-    vm, old_disk = state.vms.get(key), state.old_disks.get(key)
-    return (
-        bool(vm and vm.node == node and vm_activities.has_effect(vm, Effect.DISCARDS_DISKS))
-        or bool(old_disk and old_disk.deleting)
-        or key in state.deleted_vms
-        or any(volume.uuid == key and volume.deleting for volume in state.volumes.values())
-        or any(
-            operation.vm == key and (not operation.ended or node in operation.leftovers)
-            for operation in state.operations.values()
-        )
-    )
 
 
 def _precondition(gate: DeletionGate, entry: Entry, problem: str) -> BlixardError:

@@ -29,15 +29,18 @@ from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.commands import POOL_FENCING_LEVEL
 from blixard.model.replicated.health import RESET_FACTS_LEVEL
 from blixard.model.replicated.pools import EMPTY_POOLS_LEVEL, ReportPool
+from blixard.model.unused_data import HAS_DRIVE_OF
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.access import HungPoolError
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.unused.files import list_former_roots
 from blixard.reconcile.vm.image_copies import ImageCopier
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
+from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import disks_of
 from blixard.state.pools.fencing import report_of, verdict
 from blixard.state.vm.empty_pools import accept_command
@@ -215,8 +218,7 @@ class PoolLoop:
             if ports.state().level >= RESET_FACTS_LEVEL:
                 report = replace(report, is_hung=isinstance(error, HungPoolError))
             if report.token and not report.is_hung and await self._is_empty(pool, report.token):
-                advice = f"If the storage was replaced, run {accept_command(pool, node)}"
-                report = replace(report, problem=f"{report.problem}. {advice}", is_empty=True)
+                report = await self._as_empty(pool, report)
             # Keep the test results, so that VMs can fail over from a node that has lost the pool.
             if last := report_of(pool, node):
                 report = replace(report, fencing=replace(last, challenge=0))
@@ -224,6 +226,21 @@ class PoolLoop:
         is_usable = await self._report(pool, report, seen)
         self._reported_at[pool.id] = started_at
         return is_usable
+
+    async def _as_empty(self, pool: PoolRecord, report: PoolReport) -> PoolReport:
+        """Offer to accept storage without this node's token, unless another member misses it."""
+        state, node, problem = self._ports.state(), self._ports.node, report.problem
+        try:
+            find = partial(list_former_roots, state, node, pool)
+            roots = await self._ports.pools.examine(pool, "drives", find)
+        except BlixardError:
+            return report
+        for root in (each for each in roots if each.member):
+            problem = f"{pool.spec.path} {HAS_DRIVE_OF} {root.member}"
+            if root.is_current and not unreachable_reason(state, root.member):
+                return replace(report, problem=f"{problem}: move that drive back to its host")
+        advice = f"If the storage was replaced, run {accept_command(pool, node)}"
+        return replace(report, problem=f"{problem}. {advice}", is_empty=True)
 
     async def _is_empty(self, pool: PoolRecord, token: str) -> bool:
         ports, root = self._ports, root_of(pool, self._ports.node)

@@ -23,7 +23,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.unused.expected import expected_on
-from blixard.reconcile.unused.files import list_claimed_uuids
+from blixard.reconcile.unused.files import list_claimed_uuids, list_members_disks
 from blixard.reconcile.vm.plan import is_off
 from blixard.state.pools.disks import problem_on
 from blixard.state.pools.orphans import is_misplaced, is_restoring, is_unscanned
@@ -91,7 +91,11 @@ class StrayLoop:
                 for disk in disks
                 if disk.uuid not in expected and not (disk.is_volume and hides_volumes)
             ]
-        self.orphans[name] = tuple(disk.uuid for disk in disks)
+        uuids = [disk.uuid for disk in disks]
+        if not pool.spec.shared:
+            find = partial(list_members_disks, ports.state(), ports.node, pool)
+            uuids += await ports.pools.examine(pool, "drives of members", find)
+        self.orphans[name] = tuple(uuids)
         return disks
 
     async def _watch_pools(self) -> None:

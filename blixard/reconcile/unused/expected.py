@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.replicated.records import VmRecord
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Effect
@@ -31,6 +34,12 @@ def expected_on(state: ClusterState, node: str, pool: str) -> set[str]:
         if old.node == node and old.awaited:
             uuids.update((old.vm, *old.volumes))
     return uuids | {each.vm for each in state.operations.values() if node in each.leftovers}
+
+
+def is_left_over(state: ClusterState, node: str, data: Layout, uuid: str, directory: str) -> bool:
+    """Return whether a domain has its files in `data`, but is none of the node's VMs."""
+    is_unexpected = uuid not in state.vms or is_misplaced(state, uuid, node)
+    return is_unexpected and Path(directory).parent == data.vms
 
 
 def _is_in_transit(state: ClusterState, vm: VmRecord, node: str) -> bool:

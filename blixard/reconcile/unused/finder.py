@@ -1,13 +1,13 @@
 """Finds a node's disks that no record accounts for, and reads their descriptions.
 
 Such a disk is in the node's own storage, in its trash, or in a *former directory*: the directory
-that another cluster, a deleted pool or a removed node has left under the path of a pool.
+that another cluster, a deleted pool or another node has left under the path of a pool.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 from pathlib import Path
 
@@ -15,20 +15,21 @@ from msgspec.structs import replace
 
 from blixard.aiokit.pacing import compute
 from blixard.hypervisor.contract.storage import ListedDisk
-from blixard.hypervisor.host import description_files
+from blixard.hypervisor.host import description_files, rbd_names
 from blixard.hypervisor.host.layout import TRASH_PREFIX, Layout, VmFiles, is_file
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolRecord, describe_pool
 from blixard.model.replicated.descriptions import DataKind, DataRef, Description, decode
-from blixard.model.trash import TrashState
+from blixard.model.trash import TrashKind, TrashState
 from blixard.reconcile.deletion.entries import Entry
 from blixard.reconcile.deletion.evidence import find_disks
 from blixard.reconcile.deletion.gate import DeletionGate
 from blixard.reconcile.deletion.guest_data import Part
 from blixard.reconcile.unused import files
-from blixard.reconcile.unused.expected import expected_on
-from blixard.reconcile.unused.files import OLD_PREFIX, ListedData
+from blixard.reconcile.unused.expected import expected_on, is_left_over
+from blixard.reconcile.unused.files import OLD_PREFIX, FormerRoot, ListedData
+from blixard.replication.index import ROOT_DISK_KEY
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import is_shared
 from blixard.state.pools.orphans import is_restoring, is_unscanned
@@ -44,7 +45,11 @@ class UnrecordedData(Value, frozen=True):
     :param uuid: '' if the path does not tell.
     :param vm_directory: the VM's directory in the data directory, if the root disk is in a pool.
     :param former_root: the former directory that holds the data, or ''.
+    :param disk: '' for a leftover domain without a root disk.
     :param trash_id: the trash entry that lists the data, or ''.
+    :param member: see `FormerRoot`, which also explains `is_current_drive`.
+    :param label: set for one disk of a replica, an old disk or a staged restore: a volume's former
+        UUID or name, or `ROOT_DISK_KEY`. Such a disk has no `uuid`, because it needs a new one.
     """
 
     id: str
@@ -57,6 +62,9 @@ class UnrecordedData(Value, frozen=True):
     vm_directory: str = ""
     former_root: str = ""
     trash_id: str = ""
+    member: str = ""
+    is_current_drive: bool = False
+    label: str = ""
 
     @property
     def ref(self) -> DataRef:
@@ -90,18 +98,22 @@ class Finder:
                 found = {data.id: data for data in await self._find_in(name)} | found
             except BlixardError as error:
                 warnings.append(f"{describe_pool(name)} on {node} is omitted: {error.message}")
+        if pool is None and not warnings:  # Otherwise a domain may belong to an omitted disk.
+            found |= {data.id: data for data in await self._domains(found.values())}
         if _hides_volumes(state):
             warnings.append("volumes are omitted while a restore, a drill or a live copy runs")
         return sorted(found.values(), key=lambda data: (data.pool, data.path)), warnings
 
     async def find_in_entry(self, entry: Entry) -> list[UnrecordedData]:
         """Return the root disk and the volumes of a trash entry, with the root disk first."""
-        if entry.is_recorded or entry.is_purging:
+        if entry.is_recorded or entry.is_purging or entry.data.kind is TrashKind.IMAGE:
             return []
         paths = entry.view(self._ports.node).paths
         parts = [
             replace(part, path=path) for part, path in zip(entry.data.parts, paths, strict=True)
         ]
+        if entry.data.kind not in {TrashKind.VM, TrashKind.DISK}:
+            return [replace(data, trash_id=entry.id) for data in await self.unpack(entry.id, parts)]
         existing = await find_disks(self._ports, self._trash.reachable(parts))
         found, vm_directory = [], ""
         for part, disks in existing.items():
@@ -117,6 +129,35 @@ class Finder:
             for data in sorted(found, key=lambda data: data.kind is not DataKind.VM)
         ]
 
+    async def unpack(self, entry_id: str, parts: Iterable[Part]) -> list[UnrecordedData]:
+        """Return the disks of a replica, an old disk or a staged restore, the root disk first."""
+        found = []
+        for part, disks in (await find_disks(self._ports, self._trash.reachable(parts))).items():
+            for disk, label in (await self._labels(part, disks)).items():
+                kind = DataKind.VM if label == ROOT_DISK_KEY else DataKind.VOLUME
+                found.append(
+                    UnrecordedData(entry_id, kind, part.pool, str(disk), str(disk), label=label)
+                )
+        return sorted(found, key=lambda data: (data.kind is not DataKind.VM, data.path))
+
+    async def _labels(self, part: Part, disks: list[Path]) -> dict[Path, str]:
+        path, run = Path(part.path), partial(self._ports.examine, part.pool)
+        if not is_file(path):
+            name = rbd_names.parse(part.path.partition(f".{TRASH_PREFIX}")[0])
+            return {path: name.key if name and name.kind != rbd_names.ROOT_DISK else ROOT_DISK_KEY}
+        disks = [disk for disk in disks if disk.suffixes == [".qcow2"]]
+        if path.parent.name == self._ports.data.vms.name:
+            return {disk: ROOT_DISK_KEY for disk in disks if disk == VmFiles(path).disk}
+        if path.parent.name != self._ports.data.replicas.name:
+            return {disk: disk.stem for disk in disks}
+        if keys := await run(f"index {path}", partial(files.replica_disks, path)):
+            return {disk: keys[disk.name] for disk in disks if disk.name in keys}
+        labels, storage = {}, self._ports.storage().backend.storage(part.path)
+        for disk in disks:  # Only a root disk has a base image.
+            _, image = await storage.size_and_image(str(disk), partial(run, f"header {disk}"))
+            labels[disk] = ROOT_DISK_KEY if image else disk.stem
+        return labels
+
     async def describe(self, data: UnrecordedData) -> Description | None:
         """Return the description. That of a former directory is unverified, and untrusted input."""
         if not data.uuid or data.kind is DataKind.REPLICA:
@@ -129,6 +170,27 @@ class Finder:
         if entry is not None and entry.state is TrashState.TRASHED:
             return decode(dict(entry.descriptions).get(data.ref, b""))
         return await self._ports.storage().descriptions.store.read(data.ref)
+
+    async def _domains(self, found: Collection[UnrecordedData]) -> list[UnrecordedData]:
+        """Return the leftover domains whose root disk is gone, or is a VM's disk in a pool."""
+        ports, before = self._ports, self._ports.state()
+        listed = {str(Path(data.disk).parent) for data in found if data.disk} | {
+            data.vm_directory for data in found
+        }
+        domains = await ports.storage().backend.list_foreign(
+            partial(is_left_over, before, ports.node, ports.data)
+        )
+        if not (uuids := {domain.uuid for domain in domains if domain.left_over}):
+            return []
+        await ports.read_index()
+        for state in (before, ports.state()):
+            uuids -= {*await compute(expected_on, state, ports.node, ""), *state.deleted_vms}
+        directories = {str(ports.data.vm(uuid).directory): uuid for uuid in uuids}
+        return await self._without_claimed(
+            replace(self._data("", ListedData(DataKind.VM, path, uuid, 0)), disk="")
+            for path, uuid in directories.items()
+            if path not in listed
+        )
 
     async def _find_in(self, name: str) -> list[UnrecordedData]:
         ports, before = self._ports, self._ports.state()
@@ -180,14 +242,20 @@ class Finder:
 
     async def _former(self, pool: PoolRecord) -> list[UnrecordedData]:
         state, name = self._ports.state(), pool.spec.name
-        pool_ids = {each.id for each in state.pools.values()}
 
-        def list_all() -> list[tuple[Path, ListedData]]:
-            roots = files.list_former_roots(pool, pool_ids, set(state.nodes))
-            return [(root, each) for root in roots for each in files.list_data(Layout(root))]
+        def list_all() -> list[tuple[FormerRoot, ListedData]]:
+            roots = files.list_former_roots(state, self._ports.node, pool)
+            return [(root, each) for root in roots for each in files.list_data(Layout(root.path))]
 
-        listed = await self._ports.examine(name, "former directories", list_all)
-        return [replace(self._data(name, each), former_root=str(root)) for root, each in listed]
+        return [
+            replace(
+                self._data(name, each),
+                former_root=str(root.path),
+                member=root.member,
+                is_current_drive=root.is_current,
+            )
+            for root, each in await self._ports.examine(name, "former directories", list_all)
+        ]
 
     async def _with_vm_directory(self, data: UnrecordedData) -> UnrecordedData:
         ports = self._ports

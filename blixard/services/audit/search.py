@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from itertools import chain
 from typing import get_args
 
 from msgspec.structs import replace
@@ -11,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
-from blixard.schema.methods import METHODS
+from blixard.schema.methods import METHODS, PREDECESSORS
 
 REFUSED = "refused"
 """The result filter that matches every result except ``ok``."""
@@ -19,6 +20,7 @@ REFUSED = "refused"
 KNOWN_METHODS = frozenset(
     {
         *(name for method in METHODS for name in (method.key, method.name)),
+        *(name for key in chain(*PREDECESSORS.values()) for name in (key, key.partition("/")[2])),
         *(str(body.__struct_config__.tag) for body in get_args(c.Body)),
         *("lost", "unread"),
     }

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.schema.methods import BY_KEY
+from blixard.schema.methods import BY_KEY, PREDECESSORS
 from blixard.security import policy
 from blixard.security.cedar import PolicySet
 from blixard.security.policy import Permission, Resource
@@ -182,7 +182,13 @@ class Authorizer:
         resource: Resource,
     ) -> str | None:
         hours = self._now_ms() // HOUR_MS
-        return self._policies(state).decide(principal, action, permission, resource, hours)
+        decide = self._policies(state).decide
+        # A stored policy that forbids a removed method also forbids its successor.
+        for removed in PREDECESSORS.get(action, ()):
+            is_named = any(removed in each.text for each in state.policies.values())
+            if is_named and (name := decide(principal, removed, permission, resource, hours)):
+                return name
+        return decide(principal, action, permission, resource, hours)
 
     def _policies(self, state: ClusterState) -> PolicySet:
         if self.needs_compile(state):

@@ -133,7 +133,6 @@ class GuestPorts:
     descriptions: Descriptions
     captures: CaptureMarkers
     find_lost_disks: Callable[[str], Awaitable[None]]
-    merge_replica: Callable[[str], Awaitable[None]]
 
     async def power_off(self, uuid: str) -> None:
         """Power a guest off, once the control loop has finished its current step for the VM.

@@ -1,4 +1,4 @@
-"""Lists, adopts and discards libvirt domains that Blixard does not manage.
+"""Lists and adopts libvirt domains that Blixard does not manage.
 
 Adoption copies a domain into a new VM. The original domain and its disks are never modified.
 """
@@ -11,11 +11,10 @@ from contextlib import aclosing
 from functools import partial
 from pathlib import Path
 
-import structlog
-
 from blixard.aiokit.blocking import in_thread
 from blixard.foreign_vms import conversion
 from blixard.foreign_vms.machine import Machine
+from blixard.hypervisor.contract.adoption import OrphanPredicate
 from blixard.hypervisor.host import nvram_tpm
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
@@ -25,41 +24,28 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.formats.boot_state import BootState, tpm_in, variables_in
 from blixard.model.image import ImageFormat
 from blixard.model.vm import Vm, VmSpec
+from blixard.reconcile.unused.expected import is_left_over
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.progress import TaskResult, run_with_progress
-from blixard.services.importing import orphans
 from blixard.services.importing.adopted_spec import spec_of_machine, spec_with_overrides
 from blixard.services.importing.export import scratch_file
 from blixard.services.importing.extra_disks import ExtraDisks, stage_extra_disks
 from blixard.services.importing.live import import_live
 from blixard.services.importing.register import VmRegistration, created_vm
 
-_log = structlog.get_logger(__name__)
-
 
 async def list_foreign_domains(
     ctx: CallContext, request: r.ListForeignDomainsRequest
 ) -> r.ListForeignDomainsReply:
     """List this node's unmanaged domains, each with the reason if it cannot be adopted."""
-    domains = await ctx.node_ctx.hypervisor().list_foreign(orphans.orphan_predicate(ctx.node_ctx))
-    volumes = await in_thread(partial(orphans.orphaned_volumes, ctx.node_ctx))
-    return r.ListForeignDomainsReply(domains=(*domains, *volumes))
+    domains = await ctx.node_ctx.hypervisor().list_foreign(_orphan_predicate(ctx.node_ctx))
+    return r.ListForeignDomainsReply(domains=domains)
 
 
-async def discard_foreign_domain(
-    ctx: CallContext, request: r.DiscardForeignDomainRequest
-) -> r.DiscardForeignDomainReply:
-    """Remove an orphaned domain or volume, which the cluster no longer has a record of."""
-    if request.domain.startswith(orphans.VOLUME_PREFIX):
-        await orphans.discard_volume(ctx.node_ctx, request.domain)
-    else:
-        await orphans.discard_domain(ctx.node_ctx, request.domain)
-    _log.warning(
-        "removed orphaned domain or volume", domain=request.domain, by=ctx.call.principal.name
-    )
-    return r.DiscardForeignDomainReply()
+def _orphan_predicate(node_ctx: NodeContext) -> OrphanPredicate:
+    return partial(is_left_over, node_ctx.state_machine.state, node_ctx.node, node_ctx.files)
 
 
 def adopt_vm(
@@ -79,7 +65,7 @@ def adopt_vm(
             yield await import_live(ctx, request)
             return
         domain, machine = await node_ctx.hypervisor().describe_foreign(
-            request.domain, orphans.orphan_predicate(node_ctx)
+            request.domain, _orphan_predicate(node_ctx)
         )
         domain_spec = spec_of_machine(ctx, machine, request.spec.name)
         spec, volumes = (
@@ -141,9 +127,7 @@ async def _copy_disks(
 
     async def copy_disk(disk: int, fd: int) -> ImageFormat:
         export = node_ctx.hypervisor().export_foreign
-        format_ = await export(
-            domain, fd, on_progress, orphans.orphan_predicate(node_ctx), disk=disk
-        )
+        format_ = await export(domain, fd, on_progress, _orphan_predicate(node_ctx), disk=disk)
         if format_ is None:
             raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
         return format_

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from blixard.model import requests as r
 from blixard.model.syntax.rule import NO_RULE
-from blixard.model.syntax.validate import line
 from blixard.services.base.rpc import Rpc
-from blixard.services.pools import accept_empty, ceph_check, orphans, path_check, service
+from blixard.services.pools import accept_empty, ceph_check, path_check, service
 from blixard.services.validation import pools
-from blixard.services.validation.fields import NAME, NODE, OWNER
+from blixard.services.validation.fields import NAME, NODE
 from blixard.services.validation.networks import OWNER_OR_ALL
 
 RPCS = (
@@ -22,19 +21,6 @@ RPCS = (
     Rpc(r.AcceptEmptyPoolRequest, accept_empty.accept_empty_pool, NAME | NODE),
     Rpc(r.GetPoolRequest, service.get_pool, NAME),
     Rpc(r.ListPoolsRequest, service.list_pools),
-    Rpc(r.ListOrphanedDisksRequest, orphans.list_orphaned_disks, NAME | NODE),
-    Rpc(
-        r.AdoptDiskRequest,
-        orphans.adopt_disk,
-        {
-            **NODE,
-            **OWNER,
-            "pool": NAME["name"],
-            "uuid": line(36),
-            "spec": NO_RULE._replace(required=True),
-        },
-        check=orphans.check_adopt_disk,
-    ),
     Rpc(r.CheckPoolPathRequest, path_check.check_pool_path, {"path": pools.SPEC["path"]}),
     Rpc(
         r.CheckCephPoolRequest,

@@ -51,6 +51,6 @@ def _remedy(state: ClusterState, entry: TrashEntry) -> str:
         return "the records have to catch up with the data: see 'blixard cluster recovery status'"
     return (
         "check whether the data is needed: see docs/operations/full-disk.md#refusals. If not, "
-        f"run 'blixard trash add {entry.id} --node {entry.node}', which keeps the data for "
-        f"{TRASH_DAYS} days"
+        f"run 'blixard unused delete {entry.id} --node {entry.node} --to-trash', which keeps the "
+        f"data for {TRASH_DAYS} days"
     )

@@ -11,6 +11,7 @@ from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
+from blixard.model.unused_data import HAS_DRIVE_OF
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
@@ -64,12 +65,17 @@ def _empty(
     name, storage = pool.spec.name, "export" if pool.spec.shared else "drive"
     commands = dict.fromkeys(f"'{empty_pools.accept_command(pool, node)}'" for node in nodes)
     has_disks = any((name, node) in in_use for node in nodes)
+    drives = (
+        f"on {node}, {problem.partition('. ')[0]}, whose disks are listed as unused once accepted"
+        for node in nodes
+        if HAS_DRIVE_OF in (problem := disks.problem_on(pool, node))
+    )
     yield Problem(
         kind=ProblemKind.POOL_EMPTY,
         subject=f"pool/{name}",
         severity=Severity.CRITICAL if has_disks else Severity.WARNING,
         summary=f"pool {name} is empty on {join_names(nodes)}",
-        detail=f"{pool.spec.path} does not contain the pool's files",
+        detail="; ".join((f"{pool.spec.path} does not contain the pool's files", *drives)),
         remedy=facts.privileged(
             f"if the pool's file system still exists, mount it. If the {storage} was replaced, run "
             f"{' and '.join(commands)}, which records the disks that were there as lost"

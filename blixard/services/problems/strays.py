@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator
+from itertools import product
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.records import VmRecord
@@ -64,11 +65,15 @@ def survivor_advice(facts: Facts, vm: VmRecord) -> str:
     """Return how to get a lost disk back that a node has seen elsewhere; otherwise ''."""
     lost = [disk for disk in disks_of(facts.state, vm) if disk.ref.volume in lost_disks(vm)]
     for node, observed in sorted(facts.observations.items()):
-        for pool in (name for name in facts.state.pools if is_shared(facts.state, name)):
-            for disk in lost:
-                if f"{pool}/{disk.ref.uuid}" in observed.orphaned_disks:
-                    command = f"blixard pool adopt {pool} {disk.ref.uuid} --name {disk.name}"
-                    return f"{disk.description} is in pool {pool}: run '{command}'"
+        for disk, pool in product(lost, facts.state.pools):
+            if f"{pool}/{disk.ref.uuid}" not in observed.orphaned_disks:
+                continue
+            if is_shared(facts.state, pool):
+                command = f"blixard unused adopt {disk.ref.uuid} --node {node} --name {disk.name}"
+                return f"{disk.description} is in pool {pool}: run '{command}'"
+            if disk.location.pool and node != disk.node:
+                command = f"blixard unused list --node {node}"
+                return f"pool {pool} on {node} has a copy of {disk.description}: see '{command}'"
         if vm.uuid in observed.misplaced_domains:
             return (
                 f"node {node} has a domain of the VM, whose disks may be newer than any backup: "

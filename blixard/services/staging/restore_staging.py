@@ -32,7 +32,7 @@ from blixard.services.staging.restore_journal import (
     write_journal,
 )
 from blixard.services.staging.staged_images import discard_images, finish_images
-from blixard.services.trash.stale_restores import admit_stale_restore
+from blixard.services.staging.stale_restores import admit_stale_restore
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Resource
 from blixard.state.pools.disks import problem_on

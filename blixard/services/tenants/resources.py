@@ -131,7 +131,7 @@ def trash_resources(held: Holdings, entries: Sequence[TrashEntry]) -> _Resources
     """List the tenant's trash entries. Data that is in place needs an administrator's decision."""
     for entry in entries:
         detail = f"{describe_data(entry)} on {entry.node}, {entry.state}"
-        purge = [f"trash purge {entry.id} --node {entry.node}"]
+        purge = [f"unused delete {entry.id} --node {entry.node}"]
         commands = purge if entry.state is TrashState.TRASHED else []
         yield _copy_of(held, entry.key, _resource("trash", entry.id, detail, *commands))
 

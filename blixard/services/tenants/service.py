@@ -39,8 +39,8 @@ async def get_tenant(ctx: CallContext, request: GetTenantRequest) -> GetTenantRe
         message = "only a caller without a tenant restriction can plan the removal of a tenant"
         raise BlixardError(Code.PERMISSION_DENIED, message, field="plan_removal")
     tables = [table for table, fates in FATES.items() if fates.removal is AtRemoval.PLANNED]
-    list_trash = BY_KEY["TrashService/ListTrash"]
-    with_trash = ctx.denial(list_trash, list_trash.request()) is None
+    list_unused = BY_KEY["UnusedDataService/ListUnusedData"]
+    with_trash = ctx.denial(list_unused, list_unused.request()) is None
     return await _find(ctx, request, tables, SEARCH_SECONDS, with_trash=with_trash)
 
 

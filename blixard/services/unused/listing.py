@@ -14,7 +14,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import stored_pool_name
 from blixard.model.replicated.descriptions import DataKind, Description
-from blixard.model.trash import TrashState, describe_data, describe_refusal
+from blixard.model.trash import TrashKind, TrashState, describe_data, describe_refusal
 from blixard.model.unused_data import UnusedData, UnusedKind
 from blixard.reconcile.deletion import guest_data, upkeep
 from blixard.reconcile.deletion.entries import Entry
@@ -23,11 +23,11 @@ from blixard.reconcile.unused.finder import Finder, UnrecordedData
 from blixard.services.base.context import CallContext
 from blixard.services.unused import selection
 from blixard.state.cluster import ClusterState
-from blixard.state.pools.disks import StoredDisk
+from blixard.state.pools.disks import StoredDisk, is_shared
 from blixard.state.pools.orphans import recorded_disks
-from blixard.state.recovery.volume_records import substitute_name
 from blixard.state.replication.last_copies import is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
+from blixard.state.vm.lost_disks import is_volume_lost, lost_disks
 
 _SUBJECTS = {DataKind.VM: "root disk", DataKind.VOLUME: "volume", DataKind.REPLICA: "replica"}
 _Described = tuple[UnrecordedData, Description | None]
@@ -60,6 +60,12 @@ async def list_unused_data(
     return r.ListUnusedDataReply(entries=tuple(entries), warnings=tuple(warnings))
 
 
+def _commands(entry_id: str, node: str) -> tuple[str, str]:
+    """Return the commands that adopt and delete an entry. The user adds any confirmation."""
+    subject = f"{entry_id} --node {node}"
+    return f"blixard unused adopt {subject}", f"blixard unused delete {subject}"
+
+
 def _deleted_vms(paths: DiskPaths) -> Iterator[UnusedData]:
     state = paths.state
     for deleted in state.deleted_vms.values():
@@ -67,8 +73,7 @@ def _deleted_vms(paths: DiskPaths) -> Iterator[UnusedData]:
         if vm.node != paths.node:
             continue
         parts = (part.path for part in guest_data.vm_disks(paths, vm).parts)
-        subject = f"{vm.name} --uuid {vm.uuid}"
-        renamed = f" --as {substitute_name(vm.name, vm.uuid)}" if state.vm(vm.name) else ""
+        adopt, delete = ("", "") if deleted.purging else _commands(vm.uuid, vm.node)
         yield UnusedData(
             id=vm.uuid,
             kind=UnusedKind.DELETED_VM,
@@ -78,9 +83,10 @@ def _deleted_vms(paths: DiskPaths) -> Iterator[UnusedData]:
             paths=tuple(path for path in parts if not is_file(path) or not Path(path).suffix),
             size_bytes=deleted.size_bytes,
             origin=f"the deleted VM {vm.name}, which is retained",
-            restore_command="" if deleted.purging else f"blixard vm undelete {subject}{renamed}",
-            delete_command="" if deleted.purging else f"blixard vm purge {subject}",
+            restore_command=adopt,
+            delete_command=delete,
             note="the VM is being purged" if deleted.purging else "",
+            is_adoptable=bool(adopt),
         )
 
 
@@ -89,19 +95,17 @@ def _old_disks(paths: DiskPaths) -> Iterator[UnusedData]:
     for disk in state.old_disks.values():
         if disk.node != paths.node or disk.has_no_files:
             continue
-        restore, delete, note = "", f"blixard vm old-disk delete {disk.id}", ""
+        (adopt, delete), pools, note = _commands(disk.id, disk.node), disk_pools(state, disk), ""
         if disk.deleting or disk.awaited:
-            delete, note = "", "is being deleted" if disk.deleting else "is not set aside yet"
-        elif (vm := state.vms.get(disk.vm)) is None or vm.owner != disk.owner:
-            note = "its VM was deleted or transferred, so the files can only be copied"
-        elif ROOT not in disk_pools(state, disk):
-            note = "has no complete root disk, so the files can only be copied"
-            delete = "" if is_needed(state, disk) else delete
-        else:
+            adopt, delete = "", ""
+            note = "is being deleted" if disk.deleting else "is not set aside yet"
+        elif is_needed(state, disk):
+            adopt, delete, note = "", "", "may have the VM's best intact data"
+        restore = adopt = adopt if pools and all(map(is_file, disk.paths)) else ""
+        vm = state.vms.get(disk.vm)
+        if vm and vm.owner == disk.owner and ROOT in pools and not (disk.deleting or disk.awaited):
             restore = f"blixard vm recover {vm.name} --old-disk {disk.id}"
-            note = "a return replaces the VM's current disks, which become an old disk"
-            if is_needed(state, disk):
-                delete, note = "", "may have the VM's best intact data"
+            note = note or "a return replaces the VM's current disks, which become an old disk"
         yield UnusedData(
             id=disk.id,
             kind=UnusedKind.OLD_DISK,
@@ -114,15 +118,19 @@ def _old_disks(paths: DiskPaths) -> Iterator[UnusedData]:
             restore_command=restore,
             delete_command=delete,
             note=note,
+            is_adoptable=bool(adopt),
         )
 
 
 async def _trash_entry(finder: Finder, node: str, entry: Entry) -> UnusedData:
-    view, disks = entry.view(node), list[UnrecordedData]()
+    view, disks, is_protected = entry.view(node), list[UnrecordedData](), False
+    is_trashed = view.state is TrashState.TRASHED
     with suppress(BlixardError):  # The warnings name a pool that is not available.
         disks = await finder.find_in_entry(entry)
-    is_trashed, subject = view.state is TrashState.TRASHED, f"{view.id} --node {node}"
-    restore = f"blixard trash restore {subject}" if is_trashed and not entry.is_purging else ""
+        for data in () if is_trashed else disks:
+            is_protected |= selection.is_protected(data, await finder.describe(data))
+    is_adoptable = bool(disks) or (view.kind is TrashKind.IMAGE and not entry.is_purging)
+    adopt, delete = _commands(view.id, node)
     return UnusedData(
         id=view.id,
         kind=UnusedKind.TRASH,
@@ -132,10 +140,12 @@ async def _trash_entry(finder: Finder, node: str, entry: Entry) -> UnusedData:
         paths=view.paths,
         size_bytes=view.size_bytes,
         origin=describe_data(view),
-        restore_command=f"blixard unused adopt {subject}" if disks else restore,
-        delete_command=f"blixard trash purge {subject}",
+        restore_command=adopt if is_adoptable else "",
+        delete_command=delete,
         note="" if is_trashed else describe_refusal(view),
-        is_adoptable=bool(disks),
+        is_adoptable=is_adoptable,
+        expires_at_ms=view.expires_at_ms,
+        is_protected=is_protected,
     )
 
 
@@ -161,43 +171,71 @@ def _orphan(
     attached_to: str,
 ) -> UnusedData:
     data, described = found
-    name, notes = _described_name(data, described), []
-    origin = f"{_SUBJECTS[data.kind]} without a record or a description"
-    if described is not None:
-        is_own = described.cluster_id == state.cluster_id
-        owner = f"node {described.node}" + ("" if is_own else f" of cluster {described.cluster_id}")
-        origin = (
-            f"{_SUBJECTS[data.kind]}{' of a deleted VM' * bool(described.deleted)} from {owner}"
-        )
-    if (current := recorded.get(data.uuid)) is not None:
-        name = name or current.name
+    current, notes = recorded.get(data.uuid), []
+    name = _described_name(data, described) or (current.name if current else "")
+    restore, delete = _commands(data.id, node)
+    if not data.disk:
+        restore = ""
+    elif current is not None and data.kind is not DataKind.REPLICA and _is_lost(state, current):
+        delete = ""
+        notes.append(f"may be the only copy of {current.description}, which is lost")
+        if is_shared(state, data.pool) and not data.former_root:
+            restore += f" --name {current.name}"
+    elif current is not None:
         notes.append(f"is a copy of {current.description}, and would get a new UUID")
     if attached_to:
         notes.append(f"comes back together with VM {attached_to}")
-    subject = f"{data.id} --node {node}" + " --old-cluster-is-off" * bool(data.former_root)
-    restore, delete = f"blixard unused adopt {subject}", f"blixard unused delete {subject}"
+    if data.is_current_drive:
+        delete = ""
+        notes.append(f"node {data.member} still expects this drive")
+    kind = UnusedKind.OTHER_NODE if data.member else UnusedKind.ORPHAN
+    if data.former_root and not data.member:
+        kind = UnusedKind.OTHER_CLUSTER
+        notes.append("another cluster may still use the data")
     is_current = described is not None and not described.deleted and current is None
-    if is_import := bool(data.former_root) and is_current:
-        restore = f"blixard pool import {data.pool} --node {node} --old-cluster-is-off"
-    if data.kind is DataKind.REPLICA:
-        restore, notes = "", ["its index is lost, so the replica may be incomplete"]
+    if is_import := kind is UnusedKind.OTHER_CLUSTER and is_current:
+        restore = f"blixard pool import {data.pool} --node {node}"
     if reason := selection.undecided_reason(state, node, data):
         restore, delete, notes = "", "", [reason]
     return UnusedData(
         id=data.id,
-        kind=UnusedKind.OTHER_CLUSTER if data.former_root else UnusedKind.ORPHAN,
+        kind=kind,
         name=name,
         uuid=data.uuid,
         node=node,
         pool=data.pool,
         paths=data.paths,
         size_bytes=data.size_bytes,
-        origin=origin,
+        origin=_origin(state, data, described, name),
         restore_command=restore,
         delete_command=delete,
         note="; ".join(notes),
         is_adoptable=bool(restore),
         is_importable=is_import and not attached_to,
+        is_protected=selection.is_protected(data, described),
+    )
+
+
+def _is_lost(state: ClusterState, disk: StoredDisk) -> bool:
+    if name := disk.ref.volume:
+        return is_volume_lost(state.volumes[name], state.vm_by_volume(name))
+    return (vm := state.vms.get(disk.ref.uuid)) is not None and "" in lost_disks(vm)
+
+
+def _origin(
+    state: ClusterState, data: UnrecordedData, described: Description | None, name: str
+) -> str:
+    subject = _SUBJECTS[data.kind] if data.disk else "leftover domain"
+    if name:
+        vm = "the deleted VM" if described and described.deleted else "VM"
+        subject += f" {name}" if data.kind is DataKind.VOLUME else f" of {vm} {name}"
+    if data.member:
+        return f"{subject} on the drive of node {data.member}"
+    if described is None:
+        return f"{subject} without a record or a description"
+    is_own = described.cluster_id == state.cluster_id
+    return f"{subject} from node {described.node}" + f" of cluster {described.cluster_id}" * (
+        not is_own
     )
 
 

@@ -2,6 +2,10 @@
 
 import { bulkCommand, command, duration, nonEmpty, repair, task } from "./values.js";
 
+/** Turns the fields of a request into the options of a command. */
+const dashed = (/** @type {Record<string, any>} */ fields) =>
+  Object.fromEntries(Object.entries(fields).map(([name, value]) => [name.replaceAll("_", "-"), value]));
+
 /** @typedef {import("./values.js").Mapping} Mapping */
 
 /**
@@ -108,45 +112,35 @@ export const CLUSTER_MAPPINGS = {
     commands: [bulkCommand("vm old-disk delete", id, nonEmpty({ "data-lost": data_lost, yes: true }))],
   }),
 
-  "UnusedDataService/AdoptUnusedData": ({ id, node, new_name, without_nics, old_cluster_is_off }) => ({
-    task: task("Adopt the entry", id, "unused_data", {
-      node,
-      id,
-      state: "adopted",
-      ...nonEmpty({ new_name, without_nics, old_cluster_is_off }),
-    }),
-    commands: [
-      command(
-        "unused adopt",
-        [id],
-        nonEmpty({ node, name: new_name, "without-nics": without_nics, "old-cluster-is-off": old_cluster_is_off }),
-      ),
-    ],
-  }),
+  "UnusedDataService/AdoptUnusedData": ({ id, node, new_name, spec = {}, ...flags }) => {
+    const { without_nics, old_cluster_is_off, host_is_off } = flags;
+    const { firmware, secure_boot, tpm } = spec;
+    const options = { without_nics, old_cluster_is_off, host_is_off, firmware, secure_boot, tpm };
+    return {
+      task: task("Adopt the entry", id, "unused_data", {
+        node,
+        id,
+        state: "adopted",
+        ...nonEmpty({ new_name, ...options }),
+      }),
+      commands: [command("unused adopt", [id], nonEmpty({ node, name: new_name, ...dashed(options) }))],
+    };
+  },
 
-  "UnusedDataService/DeleteUnusedData": ({ id, node, old_cluster_is_off }) => ({
+  "UnusedDataService/DeleteUnusedData": ({ id, node, old_cluster_is_off, ignore_protection, to_trash }) => ({
     task: task("Delete the entry", id, "unused_data", {
       node,
       id,
-      state: "absent",
-      ...nonEmpty({ old_cluster_is_off }),
+      state: to_trash ? "trashed" : "absent",
+      ...nonEmpty({ old_cluster_is_off, ignore_protection }),
     }),
-    commands: [command("unused delete", [id], nonEmpty({ node, "old-cluster-is-off": old_cluster_is_off, yes: true }))],
-  }),
-
-  "TrashService/AddToTrash": ({ id, node }) => ({
-    task: task("Move to the trash", id, "trash", { node, id, state: "trashed" }),
-    commands: [command("trash add", [id], { node })],
-  }),
-
-  "TrashService/RestoreFromTrash": ({ id, node }) => ({
-    task: task("Restore the trash entry", id, "trash", { node, id, state: "restored" }),
-    commands: [command("trash restore", [id], { node })],
-  }),
-
-  "TrashService/PurgeTrash": ({ id, node }) => ({
-    task: task("Purge the trash entry", id, "trash", { node, id, state: "absent" }),
-    commands: [command("trash purge", [id], { node, yes: true })],
+    commands: [
+      command(
+        "unused delete",
+        [id],
+        nonEmpty({ node, ...dashed({ to_trash, old_cluster_is_off, ignore_protection }), yes: true }),
+      ),
+    ],
   }),
 
   "OperationService/CancelOperation": ({ id }) => ({

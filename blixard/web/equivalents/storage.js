@@ -206,10 +206,6 @@ export const STORAGE_MAPPINGS = {
   "VolumeService/ApplyVolume": applyVolume,
 
   "PoolService/SetPool": setPool,
-  "PoolService/AdoptDisk": ({ pool, uuid, spec: { secure_boot, ...spec } }) => ({
-    task: task("Adopt", spec.name, "orphaned_disk", { pool, uuid, ...nonEmpty({ ...spec, secure_boot }) }),
-    commands: [command("pool adopt", [pool, uuid], nonEmpty({ ...spec, "secure-boot": secure_boot }))],
-  }),
   "PoolService/AcceptEmptyPool": ({ name, node }) => ({
     task: task("Accept the empty storage of the pool", name, "pool_accept_empty", { name, ...nonEmpty({ node }) }),
     commands: [command("pool accept-empty", [name], nonEmpty({ node, yes: true }))],

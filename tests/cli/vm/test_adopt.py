@@ -41,15 +41,10 @@ async def test_adopt_waits_for_the_vm(run: Run, cluster: ApiNode) -> None:
     )
 
 
-async def test_orphaned_domain_is_listed_and_discarded(run: Run, cluster: ApiNode) -> None:
+async def test_orphaned_domain_is_listed(run: Run, cluster: ApiNode) -> None:
     left_over = ForeignDomain(name="web1", vcpus=1, memory_mib=512, left_over=True)
     cluster.answer("ListForeignDomains", r.ListForeignDomainsReply(domains=(left_over,)))
-    cluster.answer("DiscardForeignDomain", r.DiscardForeignDomainReply())
     assert (await run("vm", "adopt", "--list")).out.endswith("can be adopted; left over\n")
-    assert (await run("vm", "discard", "web1")).code == 2, "there is no terminal to confirm on"
-    discarded = await run("vm", "discard", "web1", "--yes")
-    assert discarded.out == "the leftovers of web1 on this host are deleted\n"
-    assert cluster.calls[-1].request == r.DiscardForeignDomainRequest(domain="web1")
 
 
 async def test_missing_or_conflicting_arguments_are_usage_errors(

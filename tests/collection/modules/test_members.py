@@ -77,7 +77,5 @@ async def test_a_domain_is_adopted_once(task: Task, cluster: Cluster, tmp_path: 
         assert created["status"]["state"] == "running" and not adopt()["changed"]
         assert "shut it down" in adopt(domain="busy", name="b", check=True)["warnings"][0]
         assert "shut it down" in adopt(domain="busy", name="b", fails=True)["msg"]
-        assert "not created by Blixard" in adopt(state="discarded", fails=True)["msg"]
-        assert not adopt(domain="gone", state="discarded")["changed"]
 
     await asyncio.to_thread(play)

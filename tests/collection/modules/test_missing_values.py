@@ -47,13 +47,10 @@ HARMLESS = {
     "NOTIFICATION_TARGET": "smtp_host username password sender recipients url headers "
     "public_headers min_severity smtp_port smtp_security format routing_key",
     "OFFSITE_COPY": "store node every cluster_state paused",
-    "ORPHANED_DISK": "node vcpus memory firmware secure_boot tpm",
-    "TRASH_INFO": "node",
-    "UNUSED_DATA": "new_name",
+    "UNUSED_DATA": "new_name vcpus memory firmware secure_boot tpm",
     "UNUSED_DATA_INFO": "node pool",
     "POOL_ACCEPT_EMPTY": "node",
     "POOL_IMPORT": "node",
-    "ORPHANED_DISK_INFO": "node",
     "POLICY": "text",
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
     "ceph_data_pool ceph_namespace ceph_secure",
@@ -99,7 +96,7 @@ SAFE_DEFAULTS = (
 OTHER_STATES = (
     "present verified restored disk_restored file_restored initialized undeleted armed disarmed "
     "cancelled active cordoned drained synchronized resolved paused resumed started stopped "
-    "restarted running adopted completed firmware_restored acquired renewed released trashed"
+    "restarted running adopted completed firmware_restored acquired renewed released"
 )
 """The states that delete nothing without a further option."""
 

@@ -40,7 +40,7 @@ NOT_IN_A_SITE = {
     "act on hosts": "bmc cluster cluster_backup ha image_replica member node vm_migrate",
     "act on an incident": "deleted_vm old_disk operation operation_wait support vm_recover",
     "needs a copy in progress": "vm_live_copy",
-    "need a lost or orphaned disk": "orphaned_disk pool_accept_empty trash vm_recreate_disk",
+    "need a lost disk": "pool_accept_empty vm_recreate_disk",
     "need the data of a former VM or cluster": "pool_import unused_data",
     "surrounds the maintenance of a host": "maintenance_lock",
     "follows a state restore": "restore_pause",

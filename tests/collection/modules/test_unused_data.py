@@ -9,6 +9,7 @@ from uuid import uuid4
 
 from blixard.client import Client
 from tests.collection.modules.conftest import Task
+from tests.support.clusters.stray_data import refused_volume
 from tests.support.programs.daemon import DaemonProcess
 from tests.support.waiting import wait_until
 
@@ -54,3 +55,13 @@ def test_pool_is_imported_and_orphans_are_adopted_or_deleted(
                 client.delete_volume(listed.name)
         wait_until(lambda: not client.pool("former").disks, "the pool is empty")
         client.delete_pool("former")
+
+
+def test_refused_deletion_is_trashed_and_deleted_once(task: Task, daemon: DaemonProcess) -> None:
+    with Client(daemon.endpoint) as client:
+        entry = refused_volume(client, daemon.data_dir, "stray")
+    change = partial(task, "unused_data", node=entry.node, id=entry.id)
+    for state in ("trashed", "absent"):
+        preview, done, repeated = (change(state=state, check=on) for on in (True, False, False))
+        assert (preview["changed"], done["changed"], repeated["changed"]) == (True, True, False)
+        assert preview["diff"] == done["diff"]

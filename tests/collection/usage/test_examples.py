@@ -9,7 +9,6 @@ import asyncio
 import hashlib
 import json
 import re
-import shutil
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
@@ -47,8 +46,6 @@ IMAGES = (
 )
 MODULES_THAT_CREATE_VMS = {"blixard_vm", "blixard_vms"}
 POOLS = {
-    "blixard_orphaned_disk": "ceph",
-    "blixard_orphaned_disk_info": "ceph",
     "blixard_pool_accept_empty": "fast",
     "blixard_pool_import": "fast",
 }
@@ -135,10 +132,6 @@ def create_prerequisites(task: Task, module: str, directory: Path) -> None:
     if pool := POOLS.get(module):
         (path := directory / pool).mkdir()
         task("pool", name=pool, path=str(path), shared=pool == "ceph", plain_directory=True)
-    if module == "blixard_orphaned_disk":
-        uuid = vm(name="lost", state="stopped", pool=pool)["vm"]["uuid"]
-        (files,) = path.glob(f"*/vms/{uuid}")
-        shutil.copytree(files, files.with_name(ORPHAN_UUID))
     task("vms", vms=[{"name": "db1", "node": "*"}])
 
 

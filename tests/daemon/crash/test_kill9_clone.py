@@ -180,8 +180,9 @@ async def test_interrupted_import_leaves_nothing_and_can_be_repeated(
     assert (complete == recorded) is before
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
-        for entry in await client.trash():
-            await client.purge_trash(entry.id)
+        for entry in (await client.unused_data(pool="default")).entries:
+            if entry.kind == "trash":
+                await client.delete_unused_data(entry.id)
         assert image_files(daemon) == recorded, "files without a record go to the trash at startup"
         assert [vm.spec.name for vm in await client.list_vms()] == ["web1"]
         await client.import_vm(archive, name="web2", power=Power.RUNNING)

@@ -42,7 +42,8 @@ async def restart_and_check(daemon: DaemonProcess) -> list[str]:
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
         recorded = sorted({image.sha256 for image in await client.images()})
-        trashed = [path.rpartition("/")[2] for each in await client.trash() for path in each.paths]
+        unused = (await client.unused_data()).entries
+        trashed = [path.rpartition("/")[2] for each in unused for path in each.paths]
     files = await asyncio.to_thread(image_files, daemon)
     assert sorted(files) == sorted(recorded + trashed)
     assert all(files[name] for name in recorded)

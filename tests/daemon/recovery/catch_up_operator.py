@@ -104,12 +104,7 @@ class Operator:
 
     async def adopt_orphan(self, name: str) -> None:
         add_orphaned_volume(self.cluster.root / "shared", self.cluster.files(name)[1])
-        await self.cluster.run(f"pool adopt shared {ORPHAN_UUID} --name {name}-adopted")
-
-    async def discard_orphan(self, name: str) -> None:
-        volume = self.cluster.files(name)[1]
-        orphan = shutil.copy(volume, volume.with_stem(str(uuid4())))
-        await self.cluster.run(f"vm discard volume-{orphan.stem}")
+        await self.cluster.run(f"unused adopt {ORPHAN_UUID} --node node1 --name {name}-adopted")
 
     async def use_unused_data(self, name: str) -> None:
         """Adopt one orphaned volume, and delete another."""
@@ -121,11 +116,11 @@ class Operator:
     async def use_trash(self, name: str) -> None:
         """Purge one volume from the trash, and leave another volume there."""
         cluster = self.cluster
-        for commands in ("trash purge @", "trash restore @; trash add @"):
+        for commands in ("unused delete @", "unused delete @ --to-trash"):
             await self.run(name, "volume create @ --size 1MiB")
             make_newer(cluster["node1"].data_dir, "volume", cluster.state.volumes[name].uuid)
             await cluster.run(f"volume delete {name} --no-wait")
-            await self.run((await only_entry(cluster)).id, f"trash add @; {commands}")
+            await self.run((await only_entry(cluster)).id, commands)
 
     async def delete_oldest_backup(self, name: str) -> None:
         await self.client.delete_vm_backups([self.cluster.vm(name).recent_backups[0].id])

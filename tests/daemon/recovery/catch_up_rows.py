@@ -104,7 +104,7 @@ RESOURCES = Table(
             "!add_foreign_domain @; vm adopt @ --name @-adopted --start",
             "vm update @ --no-volumes",
         ),
-        "orphans": Row("!adopt_orphan @; !discard_orphan @; !use_unused_data @; !use_trash @"),
+        "orphans": Row("!adopt_orphan @; !use_unused_data @; !use_trash @"),
         "unused": Row(
             _DELETIONS,
             f"{_IMPORT_IMAGE}; !make_directory ~/@; pool create @ --path ~/@ --plain-directory;"
@@ -137,8 +137,7 @@ RESOURCES = Table(
         ),
     },
     calls="""
-        ImportVm AdoptVm AdoptDisk DiscardForeignDomain AddToTrash RestoreFromTrash PurgeTrash
-        AdoptUnusedData DeleteUnusedData AcceptEmptyPool
+        ImportVm AdoptVm AdoptUnusedData DeleteUnusedData AcceptEmptyPool
         DeleteVmImage DeletePool DeleteNetwork DeleteSecurityGroup DeleteDeviceClass
         VerifyVmBackups DrillVmBackup DeleteVmBackups InitVmBackupStore SetBackupSchedule
         PruneBackupSchedule DeleteBackupSchedule CreateToken RevokeToken CreateEnrolment

@@ -32,6 +32,7 @@ from tests.support.clusters.state_restore import (
     RaftRestore,
     RolledBackLogs,
 )
+from tests.support.clusters.stray_data import trash_of
 from tests.support.programs.daemon import scratch_directory
 
 pytestmark = pytest.mark.slow
@@ -117,7 +118,7 @@ async def running_guests(cluster: OperatedCluster) -> set[object]:
 
 async def outside_the_state(cluster: OperatedCluster) -> tuple[object, ...]:
     backups = {backup.id for backup in await cluster.client.vm_backups(store="nas")}
-    return await running_guests(cluster), backups, await cluster.client.trash()
+    return await running_guests(cluster), backups, trash_of(cluster)
 
 
 def missing_image_replicas(cluster: OperatedCluster) -> list[tuple[str, str]]:

@@ -9,7 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from tests.support.clusters.operated import OperatedCluster, read_text
-from tests.support.clusters.stray_data import make_newer, only_entry, stray_replica, surviving
+from tests.support.clusters.stray_data import (
+    make_newer,
+    only_entry,
+    stray_replica,
+    surviving,
+    trash_of,
+)
 
 
 async def test_running_guest_of_an_expired_vm_is_undeleted(cluster: OperatedCluster) -> None:
@@ -21,7 +27,7 @@ async def test_running_guest_of_an_expired_vm_is_undeleted(cluster: OperatedClus
     await host.start()
     entry = await only_entry(cluster)
     assert entry.refusal == "in_use" and uuid in host.guest_devices()
-    assert "is in use" in await cluster.run(f"trash purge {entry.id}", code=1)
+    assert "is in use" in await cluster.run(f"unused delete {entry.id}", code=1)
     await cluster.follow("deletion_refused", f"trash/{entry.id}", "vm undelete db")
     assert cluster.read("db") == data
 
@@ -46,7 +52,7 @@ async def test_replica_without_a_record_stays(cluster: OperatedCluster, refusal:
     await cluster.bring_back("node2")
     entry = await only_entry(cluster, "node2")
     assert (entry.refusal, entry.name, entry.paths) == (refusal, "db", (str(replica),))
-    await cluster.follow("deletion_refused", f"trash/{entry.id}", "trash add")
+    await cluster.follow("deletion_refused", f"trash/{entry.id}", "unused delete")
     (trashed,) = (await only_entry(cluster, "node2")).paths
     assert Path(trashed, "index").exists() and not replica.exists()
 
@@ -61,7 +67,7 @@ async def test_refusal_is_not_listed_once_its_records_have_changed(
     await cluster.client.set_vm_retention(3600)
     await cluster.run("vm delete db --force")
     await cluster.until(lambda: cluster["node2"].context.state.deleted_vms)
-    assert not await cluster.client.trash(node="node2")
+    assert not trash_of(cluster, "node2")
     assert cluster["node2"].context.gate.trash.entries
 
 
@@ -77,7 +83,7 @@ async def test_newer_replica_is_not_overwritten(cluster: OperatedCluster) -> Non
     await cluster.run("vm update db --copy-every 10s")
     entry = await only_entry(cluster, "node2")
     assert index.read_bytes() == before
-    await cluster.follow("deletion_refused", f"trash/{entry.id}", "trash add")
+    await cluster.follow("deletion_refused", f"trash/{entry.id}", "unused delete")
     await cluster.until(index.exists)
 
 
@@ -109,12 +115,11 @@ async def test_migration_spares_the_disks_on_its_target(
     entry = await only_entry(cluster, "node2")
     assert entry.refusal == refusal and list(map(read_text, files)) == data
 
-    await cluster.follow("deletion_refused", f"trash/{entry.id}", "trash add")
+    await cluster.follow("deletion_refused", f"trash/{entry.id}", "unused delete")
     await cluster.run("vm migrate db --to node2")
     directory, volume = (await only_entry(cluster, "node2")).paths
     assert [read_text(f"{directory}/root.qcow2"), read_text(volume)] == data
-    assert "cannot be restored" in await cluster.run(f"trash restore {entry.id}", code=1)
-    await cluster.run(f"trash purge {entry.id}")
+    await cluster.run(f"unused delete {entry.id}")
     assert cluster.read("db") == current
 
 
@@ -136,7 +141,7 @@ async def test_record_does_not_destroy_newer_data(cluster: OperatedCluster, comm
     await cluster.run(f"{command} --no-wait")
     entry = await only_entry(cluster)
     assert entry.refusal == "newer"
-    await cluster.run(f"trash add {entry.id}", code=1)
+    await cluster.run(f"unused delete {entry.id} --node node1 --to-trash", code=1)
     assert cluster.read("db") == data and uuid in host.guest_devices()
     assert await host.backend.snapshots(uuid)
 
@@ -149,7 +154,7 @@ async def test_deletion_of_a_newer_shared_volume_continues(cluster: OperatedClus
     await store.write(found.ref, replace(found.description, cluster_id="another"))
     await cluster.run("volume delete data --no-wait")
     entry = await only_entry(cluster)
-    await cluster.follow("deletion_refused", f"trash/{entry.id}", "trash add")
+    await cluster.follow("deletion_refused", f"trash/{entry.id}", "unused delete")
     await cluster.until(lambda: not cluster.state.volumes)
     assert Path(*(await only_entry(cluster)).paths).exists()
 

@@ -17,6 +17,7 @@ from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.vm import crashes
 from tests.support.clusters.operated import OperatedCluster, read_text
 from tests.support.clusters.state_restore import RaftRestore, restore_log
+from tests.support.clusters.stray_data import trash_of
 
 
 async def saved_with_vm(cluster: OperatedCluster, node: str = "node1") -> RaftRestore:
@@ -53,10 +54,10 @@ async def test_copy_of_a_forgotten_migration_goes_to_the_trash(
         await cluster.run("vm update db --add-label migration=failed")
         await restore.restore()
     await asyncio.sleep(2 * forgotten.RETRY_SECONDS)
-    assert not await cluster.client.trash(node="node1"), "the source may have given the VM away"
+    assert not trash_of(cluster, "node1"), "the source may have given the VM away"
     await restore.bring_back("node2")
     await cluster.until(lambda: not any(notes.iterdir()))
-    (entry,) = await cluster.client.trash(node="node1")
+    (entry,) = trash_of(cluster, "node1")
     assert entry.state == "trashed"
     assert [Path(path).parent.name for path in entry.paths] == ["vms", "volumes"]
     assert not await cluster["node1"].backend.observe_all()
@@ -80,7 +81,7 @@ async def test_disk_move_is_described_before_its_copy(
         await cluster["node1"].stop()
     await restore.restore()
     await cluster.until(lambda: cluster.files("db") == files)
-    assert not await cluster.client.orphaned_disks("shared")
+    assert not (await cluster.client.unused_data(pool="shared")).entries
     await cluster.assert_runs_with("db", data)
 
 

@@ -51,7 +51,7 @@ async def test_restored_vm_stays_in_use_only_if_it_was_started(
         await cluster.add_vm(name, node="node2")
     await cluster.run("vm backup create --all")
     newer = {name: cluster.write(name, "newer") for name in ("started", "unused")}
-    volume = f"volume-{cluster.state.volumes['started-data'].uuid}"
+    volume = cluster.state.volumes["started-data"].uuid
     await restore.restore()
     await cluster.run("vm backup restore unused --keep-identity")
     await cluster.run("vm backup restore started --keep-identity --start")
@@ -60,8 +60,7 @@ async def test_restored_vm_stays_in_use_only_if_it_was_started(
     await cluster.assert_runs_with("unused", newer["unused"])
     assert "a second guest of VM started" in await cluster.run("vm start started")
 
-    assert volume not in await cluster.run("vm adopt --list", node="node2")
-    assert "second copy" in await cluster.run(f"vm discard {volume}", node="node2", code=None)
+    await cluster.run(f"unused delete {volume} --node node2", code=1)
     await cluster["node2"].backend.destroy(cluster.vm("started").uuid)
     await cluster.until(lambda: sum(len(o.paths) for o in cluster.state.old_disks.values()) == 4)
     paths = {old.node: old.paths for old in cluster.state.old_disks.values()}
@@ -75,7 +74,7 @@ async def test_only_a_chosen_mac_can_be_a_duplicate(
     await cluster.add_vm("db", node="node2")
     (mac,) = cluster.state.macs
     await restore.restore()
-    assert "node2 has not joined" in await cluster.run("trash list")
+    assert "node2 has not joined" in await cluster.run("unused list")
     await cluster.add_vm("db")
     assert mac not in cluster.state.macs
     await cluster.run("vm stop db")

@@ -25,6 +25,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.staging.abandoned import trash_abandoned_restores
 from blixard.state.replication.recovery_points import recorded_points
 from tests.support.clusters.operated import OperatedCluster
+from tests.support.clusters.stray_data import trash_of
 
 
 async def test_a_shared_disk_is_copied_to_the_data_directory_of_a_later_node(
@@ -152,7 +153,7 @@ async def test_an_old_restore_of_another_node_goes_to_the_trash(
         await trash_abandoned_restores(node_ctx)
     assert {*pool.vms.glob("restoring-*/root.qcow2")} == {awaited, recent}
     assert not volume.exists()
-    assert len(await cluster.client.trash(node="node1")) == 2
+    assert len(trash_of(cluster, "node1")) == 2
 
 
 async def test_staged_files_in_a_local_pool_go_to_the_trash_if_their_markers_are_lost(
@@ -170,7 +171,7 @@ async def test_staged_files_in_a_local_pool_go_to_the_trash_if_their_markers_are
     node_ctx.files.vm(marked).directory.mkdir()
     await trash_abandoned_restores(node_ctx)
     assert [path.name for path in pool.vms.glob("restoring-*")] == [marked]
-    assert len(await cluster.client.trash(node="node1")) == 1
+    assert len(trash_of(cluster, "node1")) == 1
 
 
 async def test_a_vm_does_not_migrate_without_a_volume_whose_attach_has_failed(

@@ -9,12 +9,13 @@ from uuid import uuid4
 
 import pytest
 
+from blixard.hypervisor.disks.staging import Staging
 from blixard.model.errors import BlixardError
 from blixard.model.trash import TrashEntry
 from blixard.reconcile.deletion import guest_data, upkeep
 from blixard.reconcile.deletion.rules import Cause
-from tests.support.clusters.operated import OperatedCluster, read_text
-from tests.support.clusters.stray_data import only_entry, stray_replica, surviving
+from tests.support.clusters.operated import OperatedCluster
+from tests.support.clusters.stray_data import only_entry, stray_replica, surviving, trash_of
 
 TRASH = "blixard.reconcile.deletion.trash"
 
@@ -26,38 +27,66 @@ def no_space(*arguments: object) -> None:
 async def trashed_image(cluster: OperatedCluster) -> TrashEntry:
     async with surviving(cluster["node1"], "images"):
         await cluster.run("image delete tiny:1")
-        assert not await cluster["node1"].context.images.list() and not await cluster.client.trash()
+        assert not await cluster["node1"].context.images.list() and not trash_of(cluster)
     await cluster["node1"].start()
     return await only_entry(cluster)
 
 
-async def test_replica_returns_and_then_stays(cluster: OperatedCluster) -> None:
+async def restore_as_0_19(cluster: OperatedCluster, entry: TrashEntry) -> None:
+    """Put the data back at its former paths, which version 0.19.0 could do."""
+    trash = cluster[entry.node].context.gate.trash
+    await trash.restore(trash.entries[entry.id])
+
+
+async def trashed_replica(cluster: OperatedCluster) -> tuple[Path, TrashEntry]:
     replica = await stray_replica(cluster)
-    host = cluster["node2"]
     await cluster.bring_back("node2")
     entry = await only_entry(cluster, "node2")
-    description = host.context.files.description(f"replica-{entry.key}")
+    description = cluster["node2"].context.files.description(f"replica-{entry.key}")
     await cluster.until(lambda: not replica.exists() and not description.exists())
-    assert entry.state == "trashed" and entry.id in await cluster.run("trash list")
-    assert entry.id in await cluster.run("tenant show default")
-    assert entry.id not in await cluster.run("tenant show other")
+    return replica, entry
 
-    await host.restart()
-    await cluster.run(f"trash restore {entry.id}")
+
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_replica_becomes_a_vm_with_its_last_changes(
+    cluster: OperatedCluster, is_restored: bool
+) -> None:
+    replica, entry = await trashed_replica(cluster)
+    assert any(Path(*entry.paths).glob("delta-*"))
+    assert entry.state == "trashed" and entry.id in await cluster.run("unused list")
+    assert f"unused delete {entry.id}" in await cluster.run("tenant show default -o json")
+    assert entry.id not in await cluster.run("tenant show other")
+    if is_restored:
+        await restore_as_0_19(cluster, entry)
+    await cluster["node2"].restart()
+    data = cluster.read("db")
+    later = cluster.write("db", "third")
+
+    await cluster.run(f"unused adopt {entry.id} --node node2 --name saved")
+    await cluster.run("vm start saved")
+    assert (cluster.read("saved"), cluster.read("db")) == (data, later)
+    assert cluster.vm("saved").spec.memory_mib == cluster.vm("db").spec.memory_mib
+    assert not any(replica.parent.iterdir()) and await cluster.run("unused list --quiet") == ""
+
+
+async def test_restored_replica_stays_and_is_not_deleted_once_recorded(
+    cluster: OperatedCluster,
+) -> None:
+    replica, entry = await trashed_replica(cluster)
+    host = cluster["node2"]
+    await restore_as_0_19(cluster, entry)
     await host.restart()
     await upkeep.check_entries(host.context.gate, 2 * entry.expires_at_ms)
     assert (await only_entry(cluster, "node2")).state == "restored"
-    assert sorted(map(read_text, replica.glob("disk-*"))) == cluster.read("db")
-    assert description.exists()
 
-    # A purge must not remove the replica once a record names it again.
     await cluster.replicate("db")
-    assert (await cluster.try_run(f"trash purge {entry.id}"))[0]
+    for verb in ("adopt", "delete"):
+        assert (await cluster.try_run(f"unused {verb} {entry.id} --node node2"))[0]
     await upkeep.check_entries(host.context.gate, 0)
-    assert replica.exists() and not await cluster.client.trash(node="node2")
+    assert replica.exists() and not trash_of(cluster, "node2")
 
 
-async def test_restored_disk_of_a_record_cannot_be_purged(cluster: OperatedCluster) -> None:
+async def test_restored_disk_of_a_record_is_refused(cluster: OperatedCluster) -> None:
     data, context = await cluster.add_vm("db"), cluster["node1"].context
     await cluster.run("vm stop db --force")
     path = cluster.files("db")[1]
@@ -65,10 +94,41 @@ async def test_restored_disk_of_a_record_cannot_be_purged(cluster: OperatedClust
         guest_data.volume_copies(context.disk_paths, path.stem, [path]), Cause.UNRECORDED
     )
     entry = await only_entry(cluster)
-    await cluster.client.restore_from_trash(entry.id)
-    with pytest.raises(BlixardError, match="may be needed by a VM"):
-        await cluster.client.purge_trash(entry.id)
+    await restore_as_0_19(cluster, entry)
+    for change in (cluster.client.adopt_unused_data, cluster.client.delete_unused_data):
+        with pytest.raises(BlixardError, match="may be needed by a VM"):
+            await change(entry.id)
     assert cluster.read("db") == data
+
+
+async def test_image_is_adopted(cluster: OperatedCluster) -> None:
+    entry = await trashed_image(cluster)
+    assert "would be" in await cluster.run(f"unused adopt {entry.id} --dry-run")
+    assert not cluster.state.images
+    assert "image base:2 is adopted" in await cluster.run(f"unused adopt {entry.id} --name base:2")
+    assert cluster.state.images["base:2"].sha256 == entry.key
+    await cluster.run("vm create db --image base:2 --memory 64MiB --disk 16MiB")
+    assert not trash_of(cluster) and not Path(*entry.paths).exists()
+
+
+async def test_staged_restore_becomes_a_vm_with_the_given_settings(
+    cluster: OperatedCluster,
+) -> None:
+    data, context = await cluster.add_vm("db"), cluster["node1"].context
+    staging, (root, volume) = Staging(context.files.vms, "1a"), cluster.files("db")
+    staging.create()
+    shutil.copy(root, staging.files.disk)
+    shutil.copy(volume, staging.add_volume(str(uuid4())))
+    staging.files.tpm_state.write_bytes(b"keys")
+    staging.finish()
+    staged = guest_data.staged_restore(context.disk_paths, "1a", staging.paths())
+    await context.gate.admit(staged, Cause.UNRECORDED)
+    entry = await only_entry(cluster)
+    await cluster.run(f"unused adopt {entry.id} --name found --memory 96MiB --tpm")
+    vm = cluster.vm("found")
+    assert (vm.spec.memory_mib, cluster.read("found")) == (96, data)
+    assert context.files.vm(vm.uuid).tpm_state.read_bytes() == b"keys"
+    assert not list(context.files.vms.glob("trash-*")) and not trash_of(cluster)
 
 
 async def test_base_image_stays_until_its_trashed_disk_is_purged(cluster: OperatedCluster) -> None:
@@ -86,7 +146,7 @@ async def test_base_image_stays_until_its_trashed_disk_is_purged(cluster: Operat
     await cluster.run("image delete tiny:1")
     assert image.exists()
 
-    await cluster.run(f"trash purge {(await only_entry(cluster)).id}")
+    await cluster.run(f"unused delete {(await only_entry(cluster)).id}")
     await host.restart()
     await cluster.until(lambda: not image.exists())
 
@@ -100,18 +160,21 @@ async def test_entry_expires_but_not_during_a_pause(cluster: OperatedCluster) ->
     assert path.exists()
     await cluster.run("cluster recovery resume")
     await upkeep.check_entries(gate, entry.expires_at_ms)
-    assert not path.exists() and not await cluster.client.trash()
+    assert not path.exists() and not trash_of(cluster)
 
 
 async def test_changes_are_audited_and_dry_runs_change_nothing(cluster: OperatedCluster) -> None:
-    entry, client = await trashed_image(cluster), cluster.client
-    for change in (client.restore_from_trash, client.add_to_trash):
-        replies = [await change(entry.id, dry_run=dry_run) for dry_run in (True, False, False)]
-        assert [reply.changed for reply in replies] == [True, True, False]
-    assert (await client.purge_trash(entry.id, dry_run=True)).entry
-    assert not (await client.purge_trash(entry.id)).entry
-    audit = await cluster.run("audit list")
-    assert audit.count(f"trash/{entry.id}") == 4, audit
+    entry, delete = await trashed_image(cluster), cluster.client.delete_unused_data
+    await restore_as_0_19(cluster, entry)
+    for dry_run, state in ((True, "restored"), (False, "trashed"), (False, "trashed")):
+        await delete(entry.id, to_trash=True, dry_run=dry_run)
+        assert (await only_entry(cluster)).state == state
+    await delete(entry.id, dry_run=True)
+    assert Path(*entry.paths).exists()
+    await delete(entry.id)
+    assert not Path(*entry.paths).exists()
+    assert (await cluster.run("audit list")).count(f"unused/{entry.id}") == 2
+    assert f"trash/{entry.id}" in await cluster.run("audit list --method AddToTrash")
 
 
 async def test_interrupted_purge_and_restore_are_completed(
@@ -120,17 +183,17 @@ async def test_interrupted_purge_and_restore_are_completed(
     entry, host, client = await trashed_image(cluster), cluster["node1"], cluster.client
     with monkeypatch.context() as patch, pytest.raises(BlixardError, match="No space"):
         patch.setattr(f"{TRASH}._rename", no_space)
-        await client.restore_from_trash(entry.id)
+        await restore_as_0_19(cluster, entry)
     await host.restart()
     await upkeep.check_entries(host.context.gate, entry.expires_at_ms)
     assert await host.context.images.list()
 
-    await client.add_to_trash(entry.id)
+    await client.delete_unused_data(entry.id, to_trash=True)
     with monkeypatch.context() as patch, pytest.raises(BlixardError, match="No space"):
         patch.setattr(f"{TRASH}._remove_path", no_space)
-        await client.purge_trash(entry.id)
+        await client.delete_unused_data(entry.id)
     await host.restart()
-    assert "is being purged" in await cluster.run(f"trash restore {entry.id}", code=1)
+    assert "has been removed" in await cluster.run(f"unused adopt {entry.id}", code=1)
     await upkeep.check_entries(host.context.gate, 0)
     assert not Path(*entry.paths).exists()
 
@@ -148,13 +211,15 @@ async def test_explicit_deletions_need_no_description_and_no_space(
     await cluster.run("vm delete local pooled --force")
     await cluster.run("volume delete local-data")
     await cluster.run("volume delete pooled-data")
-    assert not list(cluster.root.rglob("*.qcow2")) and not await cluster.client.trash()
+    assert not list(cluster.root.rglob("*.qcow2")) and not trash_of(cluster)
 
 
-async def test_replica_without_an_index_keeps_its_disks(cluster: OperatedCluster) -> None:
+async def test_replica_without_an_index_is_kept_and_adopted(cluster: OperatedCluster) -> None:
     replica = await stray_replica(cluster, is_described=False)
     (replica / "index").unlink()
     disks = sorted(replica.glob("*.qcow2"))
     await cluster.bring_back("node2")
     assert (await only_entry(cluster, "node2")).state == "refused"
     assert disks and all(disk.exists() for disk in disks)
+    await cluster.run(f"unused adopt {(await only_entry(cluster, 'node2')).id} --name saved")
+    assert len(cluster.read("saved")) == len(disks) and not replica.exists()

@@ -10,7 +10,9 @@ from uuid import uuid4
 
 import pytest
 
-from blixard.hypervisor.host import locks
+from blixard.cli.cluster import unused
+from blixard.hypervisor.host import locks, pools
+from blixard.hypervisor.host.layout import root_of
 from blixard.model.data_version import UNVERSIONED
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
@@ -21,6 +23,7 @@ from blixard.reconcile.deletion import guest_data
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.unused.finder import Finder
 from blixard.services.unused import listing, selection
+from blixard.state.liveness import unreachable_reason
 from tests.support.clusters import records
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
 from tests.support.storage.local_pool import (
@@ -30,6 +33,7 @@ from tests.support.storage.local_pool import (
     pool_layout,
     read_disks,
 )
+from tests.support.waiting import until
 
 
 @pytest.fixture(autouse=True)
@@ -87,7 +91,8 @@ async def test_pool_is_imported_into_a_new_cluster(cluster: OperatedCluster, opt
         assert "may still use" in await cluster.run(f"unused {action} {entry.id}", code=1)
     assert not cluster.state.vms and not cluster.state.images
 
-    await run(cluster, entry.restore_command)
+    assert "is-off" not in entry.restore_command + entry.delete_command
+    await run(cluster, f"{entry.restore_command} --old-cluster-is-off")
     vm = cluster.vm("db")
     assert (vm.uuid, vm.owner, vm.spec, vm.power) == (former.uuid, "red", former.spec, "stopped")
     assert set(cluster.state.volumes) == {"db-data", "spare"}
@@ -126,7 +131,6 @@ async def test_orphans_of_a_local_pool_are_reported_and_adopted(cluster: Operate
     problem = await cluster.problem("orphaned_disks", "pool/fast")
     entries = await listed(cluster)
     assert entries["db"].restore_command in await cluster.run_advice(problem)
-    assert entries["db"].uuid in await cluster.run("pool orphans fast")
     assert entries.keys() == {"db", "db-data"} and entries["db"].size_bytes
 
     await run(cluster, entries["db"].restore_command)
@@ -247,7 +251,7 @@ async def test_replicas_and_migrating_disks_are_in_use(cluster: OperatedCluster)
     assert await cluster.run("unused list --quiet") == ""
 
 
-def test_old_disk_without_a_root_disk_is_not_offered_back() -> None:
+def test_old_disk_without_a_root_disk_is_adopted_instead() -> None:
     def entry_for(path: str) -> UnusedData:
         state = records.state_with(records.vm(), records.old_disk(paths=(path,)))
         (entry,) = listing._old_disks(Mock(state=state, node="n2"))
@@ -255,8 +259,8 @@ def test_old_disk_without_a_root_disk_is_not_offered_back() -> None:
 
     assert "--old-disk old" in entry_for("/data/vms/old-old/root.qcow2").restore_command
     entry = entry_for("/data/volumes/old-old/data.qcow2")
-    assert not entry.restore_command and "no complete root disk" in entry.note
-    assert entry.delete_command == "blixard vm old-disk delete old"
+    assert entry.restore_command == "blixard unused adopt old --node n2"
+    assert entry.delete_command == "blixard unused delete old --node n2"
 
 
 async def add_orphaned_volume(cluster: OperatedCluster) -> Path:
@@ -341,3 +345,158 @@ async def test_import_does_not_use_the_group_of_another_tenant(cluster: Operated
     await cluster.run("security-group create web --tenant red")
     output = await cluster.run("pool import fast --old-cluster-is-off", code=1)
     assert "security group web does not exist: create it first" in output
+
+
+async def test_protected_vm_of_another_cluster_needs_two_confirmations(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await create_pool(cluster)
+    await add_pooled_vm(cluster, "db", "--deletion-protection")
+    disk, cluster_id = cluster.files("db")[0], cluster.state.cluster_id
+    await new_cluster(cluster)
+    entry = (await listed(cluster))["db"]
+    assert entry.is_protected
+    assert "may still use" in await run(cluster, entry.delete_command, code=1)
+    command = f"{entry.delete_command} --old-cluster-is-off"
+    assert "protected against deletion" in await run(cluster, command, code=1)
+    assert disk.exists()
+
+    arguments = {"entry_id": entry.id, "node": "", "to_trash": False}
+    await unused._describe_loss(Mock(client=cluster.client), arguments)
+    assert f"VM db from node node1 of cluster {cluster_id}" in arguments["question"]
+    await run(cluster, f"{command} --ignore-protection")
+    assert not disk.exists()
+
+
+async def test_import_plan_checks_the_path_of_the_base_image(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    await add_pooled_vm(cluster, "db")
+    disk, images = cluster.files("db")[0], cluster["node1"].context.images.root
+    await new_cluster(cluster)
+    move_base_image(disk, images, Path("/srv/blixard/images"))
+    for option in ("--dry-run", "--old-cluster-is-off"):
+        assert "image in /srv/blixard/images" in await cluster.run(
+            f"pool import fast {option}", code=None
+        )
+    assert disk.exists() and not cluster.state.vms
+
+
+def move_base_image(disk: Path, images: Path, other: Path) -> None:
+    disk.write_bytes(disk.read_bytes().replace(bytes(images), bytes(other)))
+
+
+async def test_deleted_vm_and_its_old_disk_are_adopted(cluster: OperatedCluster) -> None:
+    await cluster.run("cluster retention --keep 1d")
+    data = await cluster.add_vm("db", "--tenant red --image tiny:1")
+    await cluster.run("vm stop db --force")
+    await cluster.run("vm rebuild db --image tiny:1")
+    await cluster.until(lambda: any(disk.paths for disk in cluster.state.old_disks.values()))
+    (key,), uuid = cluster.state.old_disks, cluster.vm("db").uuid
+    await cluster.run("vm delete db --force")
+
+    await cluster.run(f"unused adopt {key} --name former")
+    await cluster.run("vm start former")
+    assert (cluster.vm("former").owner, cluster.read("former")) == ("red", data[:1])
+    await cluster.run(f"unused adopt {uuid} --name back")
+    assert cluster.vm("back").uuid == uuid
+    await cluster.until(lambda: not cluster.state.old_disks)
+    assert not await listed(cluster)
+
+
+async def test_orphan_waits_in_the_trash_with_its_description(cluster: OperatedCluster) -> None:
+    await create_pool(cluster)
+    data = await add_pooled_vm(cluster, "db")
+    await orphan(cluster, "db", cluster.root / "fast")
+    await run(cluster, f"{(await listed(cluster))['db'].delete_command} --to-trash")
+    entry = (await listed(cluster))["db"]
+    assert entry.kind == "trash" and entry.expires_at_ms
+    await run(cluster, f"{entry.restore_command} --tenant red --vcpus 2")
+    vm = cluster.vm("db")
+    assert (vm.owner, vm.spec.vcpus, vm.spec.memory_mib) == ("red", 2, 64)
+    assert cluster.state.volumes["db-data"].owner == "red" and read_disks(cluster, "db") == data
+
+
+async def test_leftover_domain_without_a_disk_is_deleted(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("db")
+    host, uuid = cluster["node1"], cluster.vm("db").uuid
+    await orphan(cluster, "db", host.data_dir / "fake")
+    (entry,) = (await listed(cluster)).values()
+    assert (entry.uuid, entry.is_adoptable) == (uuid, False)
+    await run(cluster, entry.delete_command)
+    assert not await host.backend.observe_all() and not await listed(cluster)
+
+
+async def add_pool_on_two_hosts(cluster: OperatedCluster) -> tuple[Path, Path, list[str]]:
+    """Return the pool's directories of node1 and node2, and the data of node2's VM db."""
+    await cluster.add_hosts("node2", "node3")
+    await create_pool(cluster)
+    data = await cluster.add_vm("db", "--pool fast", node="node2")
+    await cluster.run("vm stop db --force")
+    pool = cluster.state.pools["fast"]
+    return root_of(pool, "node1"), root_of(pool, "node2"), data
+
+
+async def test_drive_that_another_member_misses_is_not_accepted(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The hosts share one file system, so node2 is only told that its drive is gone."""
+    monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.1)
+    own, other, _ = await add_pool_on_two_hosts(cluster)
+    assert not await listed(cluster)
+    measure = pools.measure
+
+    def without_drive(root: Path, node: str, token: str, *, shared: bool) -> tuple[int, int]:
+        return measure(
+            root.with_name("gone") if root == other else root, node, token, shared=shared
+        )
+
+    monkeypatch.setattr(pools, "measure", without_drive)
+    await cluster.until(lambda: cluster.state.pools["fast"].reports["node2"].problem)
+    shutil.rmtree(own)
+    await cluster.until(lambda: cluster.state.pools["fast"].reports["node1"].problem)
+    for command in ("status", "pool accept-empty fast --node node1"):
+        assert "has the drive of node2: move" in await cluster.run(command, code=None)
+    assert not own.exists()
+
+
+async def test_vm_is_saved_from_the_drive_of_a_dead_host(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.1)
+    own, _, data = await add_pool_on_two_hosts(cluster)
+    images = (cluster[node].context.images.root for node in ("node2", "node1"))
+    move_base_image(cluster.files("db")[0], *images)
+    await cluster["node2"].stop()
+    await cluster.until(lambda: unreachable_reason(cluster.state, "node2"))
+    shutil.rmtree(own)
+    assert "has the drive of node2" in (await cluster.problem("pool_empty", "pool/fast")).detail
+    await cluster.run("pool accept-empty fast --node node1")
+
+    entry = (await listed(cluster))["db"]
+    assert (entry.kind, entry.delete_command) == ("other_node", "")
+    assert "still expects" in await cluster.run(f"unused delete {entry.id} --node node1", code=1)
+    assert "--host-is-off" in await run(cluster, entry.restore_command, code=1)
+    await run(cluster, f"{entry.restore_command} --host-is-off --name saved")
+    await cluster.run("vm start saved")
+    assert cluster.read("saved") == data
+
+
+async def test_lost_disk_on_a_drive_in_another_host_is_reported(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.1)
+    monkeypatch.setattr("blixard.reconcile.host.stray_loop.POOL_SECONDS", 0.1)
+    _, other, _ = await add_pool_on_two_hosts(cluster)
+    (moved := cluster.root / "moved").mkdir()
+    other.rename(moved / other.name)
+    await cluster.until(lambda: cluster.state.pools["fast"].reports["node2"].is_empty)
+    await cluster.run("pool accept-empty fast --node node2")
+    await cluster.run(f"pool create rescue --path {moved} --plain-directory --node node1")
+
+    entry = (await listed(cluster))["db"]
+    assert (entry.kind, entry.delete_command) == ("other_node", "") and "only copy" in entry.note
+
+    async def is_advised() -> bool:
+        return "unused list --node node1" in (await cluster.problem("vm_disk_lost", "vm/db")).remedy
+
+    await until(is_advised)

@@ -42,7 +42,7 @@ def test_disks_that_are_newer_than_the_state_are_adopted(site: Site, tmp_path: P
     run_cli(old, "vm update moved --pool nas")
     wait_until(lambda: not list(old.data_dir.rglob("root.qcow2")), "the disk has moved")
     saved = {name: site.write(old, name, name) for name in ("vm/moved", "vm/newer", "volume/data")}
-    assert json.loads(run_cli(old, "pool orphans nas -o json")) == []
+    assert json.loads(run_cli(old, "unused list --pool nas -o json")) == []
     old.kill()
     # The same data directory, because a disk in a pool refers to its base image by path.
     for name in ("raft", "vms", "fake"):
@@ -56,12 +56,12 @@ def test_disks_that_are_newer_than_the_state_are_adopted(site: Site, tmp_path: P
     lost = wait_until(lambda: problem(old, "vm_disk_lost", "vm/moved"), "the loss is found")
     assert lost is not None
     (command,) = advised_commands(lost.remedy)
-    assert "only take its place" in run_cli(old, " ".join(command) + "2", fails=True)
     run_cli(old, " ".join(command))
-    task = partial(result_of, endpoint=old.endpoint, pool="nas")
-    for disk in task("orphaned_disk_info")["disks"]:
-        name = "data" if disk["is_volume"] else "newer"
-        adopt = partial(task, "orphaned_disk", uuid=disk["uuid"], name=name, memory="128MiB")
+    task = partial(result_of, endpoint=old.endpoint)
+    for disk in task("unused_data_info", pool="nas")["entries"]:
+        is_volume = disk["origin"].startswith("volume")
+        settings = {"new_name": "data"} if is_volume else {"new_name": "newer", "memory": "128MiB"}
+        adopt = partial(task, "unused_data", node="n1", id=disk["id"], state="adopted", **settings)
         assert [adopt(check=check)["changed"] for check in (True, False, False)] == [
             True,
             True,

@@ -283,7 +283,7 @@ async def test_export_fails_if_the_disk_is_modified_meanwhile(
     assert error.code is Code.CONFLICT
 
 
-async def test_orphaned_domain_can_be_exported_and_discarded(host: Host, tmp_path: Path) -> None:
+async def test_orphaned_domain_can_be_exported(host: Host, tmp_path: Path) -> None:
     domain = host.domain()
     await host.backend.define(domain)
 
@@ -301,20 +301,3 @@ async def test_orphaned_domain_can_be_exported_and_discarded(host: Host, tmp_pat
             await host.backend.export_foreign(domain.name, file.fileno(), keep_going, is_orphan)
             is not None
         )
-
-    await host.backend.start(domain.uuid)
-    error = await expect_error(host.backend.discard_foreign(domain.name, is_orphan))
-    assert error.code is Code.FAILED_PRECONDITION and "is running" in error.message
-    await host.backend.destroy(domain.uuid)
-    await host.backend.discard_foreign(domain.name, is_orphan)
-    assert await host.backend.observe(domain.uuid) is None
-    assert not Path(domain.directory).exists()
-
-
-async def test_foreign_domain_cannot_be_discarded(
-    host: Host, define_foreign: DefineForeign
-) -> None:
-    name = define_foreign()
-    error = await expect_error(host.backend.discard_foreign(name, lambda uuid, directory: False))
-    assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "domain")
-    assert (await find_foreign(host, name)).name == name

@@ -9,7 +9,7 @@ GATE_CALLS = {
 
 OPERATIONS = {
     # Backends and storage drivers
-    *("undefine", "discard_foreign", "migration_backend.receive", "copy_disk", "clone_disks"),
+    *("undefine", "migration_backend.receive", "copy_disk", "clone_disks"),
     *("snapshot_revert", "snapshot_delete", "clear_history", "roll_back", "use_replica"),
     *("remove_volume", "remove_root_disk", "retire", "revert_snapshot", "delete_snapshot"),
     # Files

@@ -38,7 +38,8 @@ BOUND: tuple[Any, ...] = (
 )
 EXEMPT = {
     "the tenant selects the deleted VM": "UndeleteVm PurgeDeletedVm",
-    "creates a resource": "CreateVm CloneVm ImportVm AdoptVm AdoptDisk CreateVolume RestoreVmDisk",
+    "creates a resource": "CreateVm CloneVm ImportVm AdoptVm AdoptUnusedData CreateVolume "
+    "RestoreVmDisk",
     "transfers an existing image": "UploadVmImage ShareVmImage FetchVmImage",
     "the tenant is the key": "SetTenantQuota RemoveTenantQuota",
     "see tests/backups/test_restore.py": "RestoreVm",

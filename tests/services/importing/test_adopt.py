@@ -21,7 +21,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 
 W = WaitCondition
 ADOPT, LIST = "VmService/AdoptVm", "VmService/ListForeignDomains"
-DISCARD = "VmService/DiscardForeignDomain"
+DELETE = "UnusedDataService/DeleteUnusedData"
 CONTENT = b"somebody's data" * 1000
 MAC = "52:54:00:ad:00:01"
 
@@ -126,7 +126,7 @@ async def test_volume_is_created_with_the_adopted_vm(node: InProcessNode, foreig
     assert attached_to is not None and attached_to.name == "web1"
 
 
-async def test_leftovers_of_an_unknown_vm_can_be_adopted_or_discarded(node: InProcessNode) -> None:
+async def test_leftovers_of_an_unknown_vm_can_be_adopted_or_deleted(node: InProcessNode) -> None:
     """A host that was removed with its data and joined again has such leftovers."""
     uuids = {}
     for name in ("old1", "old2"):
@@ -137,42 +137,35 @@ async def test_leftovers_of_an_unknown_vm_can_be_adopted_or_discarded(node: InPr
         await node.apply(name, state=DesiredState.ABSENT)
         await node.wait(name, W.ABSENT)
         await node.backend.define(domain)
-    lost = str(uuid4())
-    await node.backend.create_volume(str(node.root / "volumes" / f"{lost}.qcow2"), 2**20)
 
     listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
-    assert [(item.name, item.left_over) for item in listed] == [
-        ("old1", True), ("old2", True), (f"volume-{lost}", True),
-    ]  # fmt: skip
+    assert [(item.name, item.left_over) for item in listed] == [("old1", True), ("old2", True)]
     assert (await adopt(node, "old1", "new1"))[-1].vm is not None
-    for domain in ("old1", f"volume-{lost}"):
-        await node.call(DISCARD, r.DiscardForeignDomainRequest(domain=domain))
-    directory = node.root / "vms" / uuids["old1"]
-    assert not directory.exists() and not Path(listed[-1].disk_path).exists()
+    await node.call(DELETE, r.DeleteUnusedDataRequest(id=uuids["old1"]))
+    assert not (node.root / "vms" / uuids["old1"]).exists()
     listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
     assert [item.name for item in listed] == ["old2"]
 
 
 @pytest.mark.parametrize("options", [[], ["--read-only"]])
-async def test_open_volume_is_not_discarded(node: InProcessNode, options: list[str]) -> None:
+async def test_open_volume_is_not_deleted(node: InProcessNode, options: list[str]) -> None:
     path = node.root / "volumes" / f"{uuid4()}.qcow2"
     await create_volume(path, 2**20)
-    request = r.DiscardForeignDomainRequest(domain=f"volume-{path.stem}")
+    request = r.DeleteUnusedDataRequest(id=path.stem)
     async with serve_disk(path, ("",), *options):
-        with pytest.raises(BlixardError, match="is in use by a guest"):
-            await node.call(DISCARD, request)
+        with pytest.raises(BlixardError, match="a guest or a program has"):
+            await node.call(DELETE, request)
     assert path.exists()
-    await node.call(DISCARD, request)
+    await node.call(DELETE, request)
     assert not path.exists()
 
 
-async def test_only_leftovers_can_be_discarded(node: InProcessNode, foreign: Path) -> None:
+async def test_only_leftovers_can_be_deleted(node: InProcessNode, foreign: Path) -> None:
     await node.apply("web1", image="tiny")
     await node.wait("web1", W.DEFINED)
-    for domain, code in (("legacy", Code.FAILED_PRECONDITION), ("web1", Code.NOT_FOUND)):
-        with pytest.raises(BlixardError) as caught:
-            await node.call(DISCARD, r.DiscardForeignDomainRequest(domain=domain))
-        assert (caught.value.code, caught.value.field) == (code, "domain")
+    for key in ("u", node.vm("web1").uuid):
+        with pytest.raises(BlixardError, match="has no entry"):
+            await node.call(DELETE, r.DeleteUnusedDataRequest(id=key))
     assert await node.backend.observe(node.vm("web1").uuid) is not None
 
 

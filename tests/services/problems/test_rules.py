@@ -413,7 +413,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("duplicate_address", "vm/web", "either VM", [duplicate_mac]),
     ("orphaned_disks", "pool/nas", "unused list --pool nas",
      [on_pool, observe("n2", orphaned_disks=("nas/1a",))]),
-    ("deletion_refused", "trash/1a", "trash add 1a --node n2",
+    ("deletion_refused", "trash/1a", "unused delete 1a --node n2 --to-trash",
      [observe("n2", trash=(TrashEntry("1a", "n2", state=TrashState.REFUSED),))]),
     ("volume_lost", "volume/data", "volume delete data",
      [put("volumes", "data", VolumeRecord("data", "d", "n1", 1, report=VolumeReport(lost=True)))]),

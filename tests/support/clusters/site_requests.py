@@ -74,8 +74,8 @@ _OMITTED = {
     "only nodes call it": "GetPowerProgress ProbeMigration MeasureVm GetHardwareIds GetLocalUsage "
     "GetRecentUsage ListLocalUsage GetNodeObservations CheckPoolPath CheckCephPool ReadState",
     "reads the host's files or listeners": "ReadVmConsole GetVmImageUpload ExportVmImage ExportVm "
-    "ImportVm ListForeignDomains AdoptVm ListOrphanedDisks AdoptDisk GetMemberCertificate "
-    "GetTransportStatus ListTrash AddToTrash RestoreFromTrash PurgeTrash ListUnusedData "
+    "ImportVm ListForeignDomains AdoptVm GetMemberCertificate "
+    "GetTransportStatus ListUnusedData "
     "AdoptUnusedData DeleteUnusedData",
     "reads a backup store": "ListVmBackups RestoreVm RestoreVmDisk DrillVmBackup BrowseVmBackup "
     "PruneBackupSchedule SetOffsiteCopy",

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 from blixard.client import Client
 from blixard.model.replicated import descriptions
 from blixard.model.trash import TrashEntry
+from blixard.model.unused_data import UnusedData, UnusedKind
+from blixard.reconcile.deletion import upkeep
 from tests.support.clusters.operated import WAIT_SECONDS, Host, OperatedCluster
-from tests.support.waiting import is_unavailable, until, wait_until
+from tests.support.waiting import until, wait_until
 
 
 def make_newer(directory: Path, kind: str, key: str = "*") -> None:
@@ -26,20 +28,30 @@ def make_newer(directory: Path, kind: str, key: str = "*") -> None:
         path.write_bytes(descriptions.encode(replace(description, cluster_id="another")))
 
 
-def refused_volume(client: Client, data_dir: Path, name: str) -> TrashEntry:
+def listed_trash(client: Client, node: str = "") -> list[UnusedData]:
+    """Return the trash and the refused deletions of a node."""
+    return [each for each in client.unused_data(node=node).entries if each.kind is UnusedKind.TRASH]
+
+
+def trash_of(cluster: OperatedCluster, node: str = "node1") -> tuple[TrashEntry, ...]:
+    """Like `listed_trash`, but with the details, and with the refusals of recorded data."""
+    return upkeep.list_entries(cluster[node].context.gate)
+
+
+def refused_volume(client: Client, data_dir: Path, name: str) -> UnusedData:
     """Create a volume on the client's node, and have the node refuse to delete the volume."""
     uuid = client.create_volume(name, 1).uuid
     wait_until(lambda: client.volume(name).seen_mib, "the volume exists")
     make_newer(data_dir, "volume", uuid)
     client.delete_volume(name)
-    return wait_until(lambda: [e for e in client.trash() if e.key == uuid], "the refusal")[0]
+    return wait_until(lambda: [e for e in listed_trash(client) if e.uuid == uuid], "the refusal")[0]
 
 
-def trashed_volume(client: Client, data_dir: Path, name: str) -> TrashEntry:
+def trashed_volume(client: Client, data_dir: Path, name: str) -> UnusedData:
     """Like `refused_volume`, but then move the volume to the trash."""
-    entry = client.add_to_trash(refused_volume(client, data_dir, name).id).entry
+    entry = refused_volume(client, data_dir, name)
+    client.delete_unused_data(entry.id, to_trash=True)
     wait_until(lambda: name not in {v.name for v in client.volumes()}, "the record is gone")
-    assert entry
     return entry
 
 
@@ -56,9 +68,7 @@ async def surviving(host: Host, *directories: str) -> AsyncIterator[None]:
 
 async def only_entry(cluster: OperatedCluster, node: str = "node1") -> TrashEntry:
     """Wait until a node lists an entry, and return the entry."""
-    (entry,) = await until(
-        lambda: cluster.client.trash(node=node), seconds=WAIT_SECONDS, ignore=is_unavailable
-    )
+    (entry,) = await until(lambda: trash_of(cluster, node), seconds=WAIT_SECONDS)
     return entry
 
 
@@ -78,5 +88,5 @@ async def stray_replica(cluster: OperatedCluster, *, is_described: bool = True) 
         await cluster.until(
             lambda: not list(cluster["node2"].data_dir.rglob(f"*{directory.name}*"))
         )
-        assert not await cluster.client.trash(node="node2")
+        assert not trash_of(cluster, "node2")
     return directory

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
-import shlex
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,10 +14,10 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.site import run_cli
-from tests.support.clusters.stray_data import make_newer
+from tests.support.clusters.stray_data import listed_trash, make_newer
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 from tests.support.programs.stale_domains import virsh
-from tests.support.runbook import PAGES
+from tests.support.storage.orphans import ORPHAN_UUID
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long]
@@ -30,19 +28,6 @@ HALT = b"\xfa\xf4".ljust(510, b"\0") + b"\x55\xaa"
 
 def qemu_io(disk: Path, command: str) -> None:
     subprocess.run(["qemu-io", "-f", "qcow2", "-c", command, disk], check=True)
-
-
-def make_vm_as_documented(node: DaemonProcess, uuid: str, directory: Path) -> None:
-    """Run the commands of the manual, which make the VM `NAME` from a restored root disk."""
-    section = (PAGES / "full-disk.md").read_text().partition("## Using restored data")[2]
-    section = section.partition("\n##")[0]
-    section = section.replace("FILE", str(Layout(node.data_dir).root_disk(uuid)))
-    section = section.replace("rescued.qcow2", f"{directory}/rescued.qcow2")
-    section = section.replace("create rescued", f"create {NAME} --memory 64MiB")
-    convert, *commands = re.findall(r"(?m)^    (?:blixard )?(.+)$", section)
-    subprocess.run(shlex.split(convert), check=True)
-    for command in commands:
-        run_cli(node, command)
 
 
 def test_guest_that_is_newer_than_its_deletion_survives(
@@ -56,29 +41,27 @@ def test_guest_that_is_newer_than_its_deletion_survives(
         uuid = client.create_vm(spec, power=Power.RUNNING).uuid
         client.wait_vm(NAME, [WaitCondition.RUNNING])
         volume = layout.volume(client.volume("data").uuid)
-        stray = volume.rename(layout.volume("stray"))
-        with pytest.raises(BlixardError, match="is in use"):
-            client.discard_foreign_domain("volume-stray")
+        stray = volume.rename(layout.volume(ORPHAN_UUID))
+        with pytest.raises(BlixardError, match="a guest or a program has"):
+            client.delete_unused_data(ORPHAN_UUID)
         stray.rename(volume)
     node.kill()
     make_newer(node.data_dir, "vm")
     node.start()
     with Client(node.endpoint) as client:
         client.delete_vm(NAME, force=True)
-        (entry,) = wait_until(client.trash, "the deletion is refused")
+        (entry,) = wait_until(lambda: listed_trash(client), "the deletion is refused")
         with pytest.raises(BlixardError, match="is in use"):
-            client.add_to_trash(entry.id)
+            client.delete_unused_data(entry.id, to_trash=True)
         assert uuid in virsh("list", "--uuid")
 
         virsh("destroy", uuid)
         qemu_io(layout.root_disk(uuid), "write -P 7 1M 4k")
-        client.add_to_trash(entry.id)
+        client.delete_unused_data(entry.id, to_trash=True)
         client.wait_vm(NAME, [WaitCondition.ABSENT])
         client.delete_image("halt", "1")
-        client.restore_from_trash(entry.id)
-        assert layout.root_disk(uuid).exists() and list(node.data_dir.glob("images/sha256/*/*"))
-        make_vm_as_documented(node, uuid, tmp_path)
-        client.purge_trash(entry.id)
+        run_cli(node, f"unused adopt {entry.id}")
+        run_cli(node, f"vm start {NAME}")
         rescued = client.vm(NAME)
         assert rescued.status.state == "running"
         run_cli(node, f"vm stop {NAME} --force")

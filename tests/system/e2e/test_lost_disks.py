@@ -60,10 +60,10 @@ def test_missing_image_stays_lost_and_an_orphan_is_adopted(site: Site) -> None:
     assert client.vm(name).status.root_disk_lost
     assert not any(found.endswith(uuid) for found in site.images())
 
-    (orphan,) = client.orphaned_disks(POOL)
-    assert (orphan.uuid, orphan.size_mib, orphan.in_use) == (ORPHAN_UUID, 8, False)
+    (orphan,) = client.unused_data(pool=POOL).entries
+    assert orphan.uuid == ORPHAN_UUID
     adopted = f"{name}-adopted"
-    client.adopt_disk(POOL, ORPHAN_UUID, VmSpec(name=adopted, memory_mib=64))
+    client.adopt_unused_data(orphan.id, new_name=adopted, spec=VmSpec(memory_mib=64))
     start(site, adopted)
     # The adopted VM has no image, so its backup must include the data of the clone's parent.
     backup = client.backup_vm(adopted)

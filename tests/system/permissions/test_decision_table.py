@@ -166,7 +166,6 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
     "ResolveOperationRequest": {"host_is_off": True},
-    "AdoptDiskRequest": {"pool": "nas"},
     "SetPoolRequest": {"spec": PoolSpec(name="fast", path="/nonexistent/fast")},
     "CheckCephPoolRequest": {
         "spec": PoolSpec(
@@ -274,7 +273,7 @@ def request_for(method: Method, name: str) -> Value:
     if method.name == "CopyToVm":
         values["path"] = "/a/b"
     if "spec" in fields:
-        image = "" if method.name in {"AdoptVm", "AdoptDisk"} else "common"
+        image = "" if method.name in {"AdoptVm", "AdoptUnusedData"} else "common"
         values["spec"] = VmSpec(name=name, image=image)
     values |= {key: name for key in ("name", "vm_name") if key in fields}
     if "tenant" in fields and method.service == "QuotaService":

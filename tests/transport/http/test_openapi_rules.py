@@ -63,7 +63,6 @@ VALID_VALUES: dict[str, Any] = {
 """A valid value for each required field."""
 EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "GetUsageRequest": {"vm_name": "a"},
-    "AdoptDiskRequest": {"uuid": "6f1d0c1e-8a52-4c57-9d0b-3f6a1c2b7e90", "spec": {"name": "a"}},
     "CreateVmRequest": {"spec": {**VALID_VALUES["spec"], "image": "d"}},
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},

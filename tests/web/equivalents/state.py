@@ -77,7 +77,6 @@ def read_state(client: Client, calls: Path) -> State:
         f"old_disk/{disk.name}": {"node": disk.node, "state": disk.state.value}
         for disk in client.old_disks()
     }
-    state |= {f"trash/{entry.name}": {"state": entry.state.value} for entry in client.trash()}
     for unused in client.unused_data(pool="default").entries:
         if unused.uuid.startswith(ORPHAN_UUID[:-1]):  # Other UUIDs differ between the clusters.
             state[f"orphan/{unused.uuid}"] = {"kind": unused.kind.value}

@@ -17,8 +17,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
-from tests.support.clusters.stray_data import refused_volume, trashed_volume
-from tests.support.storage.orphans import ORPHAN_UUID, add_orphaned_volume
+from tests.support.storage.orphans import ORPHAN_UUID
 from tests.support.vm.foreign_vms import TPM_STATE
 from tests.support.waiting import wait_until
 from tests.support.web.cluster import WebCluster
@@ -276,37 +275,20 @@ def lost_firmware(cluster: WebCluster, directory: Path) -> Rounds:
     ]
 
 
-@scenario("vm.recreate-disk pool.adopt")
-def lost_disks(cluster: WebCluster, directory: Path) -> Rounds:
-    client, common = cluster.client, directory.parent
-    spec = PoolSpec(
-        name="strays", path=str(common), shared=True, plain_directory=True, nodes=("n1",)
-    )
-    client.set_pool(spec)
-    wait_until(lambda: not client.pool("strays").nodes[0].problem, "the pool works")
+@scenario("vm.recreate-disk")
+def lost_disks(cluster: WebCluster, _directory: Path) -> Rounds:
+    client = cluster.client
     client.create_vm(VmSpec(name="db", image="base", disks=(DiskSpec("data", 8),)), on_node="n1")
     client.wait_vm("db", [WaitCondition.DEFINED])
     wait_until(lambda: client.volume("data").seen_mib, "the volume exists")
     path = Layout(cluster.data_dir("n1")).volume(client.volume("data").uuid)
-    add_orphaned_volume(common, path)
     path.unlink()
     client.start_vm("db")
     wait_until(lambda: client.vm("db").status.state.value == "failed", "the start has failed")
     recreated = {"volume/data": {"lost": False}, "vm/db": {"state": "stopped"}}
-    adopted = {"volume/found": {"pool": "strays", "size_mib": 8}}
     yield [
-        Case("vm.recreate-disk", "/vms/db", ["Recreate disk"], {"confirmation": "db"}, recreated),
-        Case(
-            "pool.adopt",
-            "/pools",
-            [("Actions for strays", "Orphaned disks")],
-            {"spec.name": "found"},
-            adopted,
-        ),
+        Case("vm.recreate-disk", "/vms/db", ["Recreate disk"], {"confirmation": "db"}, recreated)
     ]
-    client.delete_volume("found")
-    wait_until(lambda: not client.pool("strays").disks, "the pool is empty")
-    client.delete_pool("strays")  # A later scenario creates a pool at the same path.
 
 
 @scenario("unused.adopt unused.delete")
@@ -363,23 +345,3 @@ def replaced_storage(cluster: WebCluster, directory: Path) -> Rounds:
     client.delete_volume("gone")
     wait_until(lambda: not client.pool("drive").disks, "the pool is empty")
     client.delete_pool("drive")
-
-
-@scenario("trash.change")
-def trash(cluster: WebCluster, _directory: Path) -> Rounds:
-    def case(name: str, button: str, state: str) -> Case:
-        def press(page: Page) -> None:
-            row(page, "Trash", name).get_by_role("button", name=button).click()
-
-        expected = {f"trash/{name}": {"state": state} if state else None}
-        return Case("trash.change", "/hosts/n1", [press], {}, expected, has_ids=True)
-
-    client, data_dir = cluster.client, cluster.data_dir("n1")
-    for name in ("wanted", "useless"):
-        trashed_volume(client, data_dir, name)
-    yield [case("wanted", "Restore", "restored"), case("useless", "Purge", "")]
-    # The host's screen is still open, and must show the new entry without a reload.
-    refused_volume(client, data_dir, "doubtful")
-    yield [case("doubtful", "Move to trash", "trashed")]
-    for entry in client.trash():
-        client.purge_trash(entry.id)

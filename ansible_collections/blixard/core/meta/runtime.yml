@@ -35,10 +35,6 @@ action_groups:
     - blixard_offsite_copy
     - blixard_operation
     - blixard_operation_info
-    - blixard_orphaned_disk
-    - blixard_orphaned_disk_info
-    - blixard_trash
-    - blixard_trash_info
     - blixard_unused_data
     - blixard_unused_data_info
     - blixard_pool_import
@@ -142,14 +138,6 @@ plugin_routing:
       redirect: blixard.core.blixard_operation
     operation_info:
       redirect: blixard.core.blixard_operation_info
-    orphaned_disk:
-      redirect: blixard.core.blixard_orphaned_disk
-    orphaned_disk_info:
-      redirect: blixard.core.blixard_orphaned_disk_info
-    trash:
-      redirect: blixard.core.blixard_trash
-    trash_info:
-      redirect: blixard.core.blixard_trash_info
     unused_data:
       redirect: blixard.core.blixard_unused_data
     unused_data_info:
@@ -285,14 +273,6 @@ plugin_routing:
       redirect: blixard.core.blixard_operation
     operation_info:
       redirect: blixard.core.blixard_operation_info
-    orphaned_disk:
-      redirect: blixard.core.blixard_orphaned_disk
-    orphaned_disk_info:
-      redirect: blixard.core.blixard_orphaned_disk_info
-    trash:
-      redirect: blixard.core.blixard_trash
-    trash_info:
-      redirect: blixard.core.blixard_trash_info
     unused_data:
       redirect: blixard.core.blixard_unused_data
     unused_data_info:

@@ -28,14 +28,12 @@ from blixard.hypervisor.contract.adoption import (
     OrphanPredicate,
     never_orphaned,
     require_adoptable,
-    require_discardable,
 )
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.host.check import DISKS_MAX
 from blixard.hypervisor.host.hidden_paths import explain_missing
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain
 from blixard.hypervisor.libvirt.definitions import is_qemu_busy, query_mark
-from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALL, delete_volume_snapshots
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.domain import root_disk_path
 from blixard.model.errors import BlixardError, Code
@@ -54,23 +52,6 @@ def list_foreign(
     return tuple(
         sorted((entry for entry in domains if entry is not None), key=lambda entry: entry.name)
     )
-
-
-def discard(connect: Any, /, *, name: str, owner: str, is_orphaned: OrphanPredicate) -> str:
-    """Undefine a stopped, orphaned domain. Return its directory for the caller to remove."""
-    require_discardable(list_foreign(connect, owner=owner, is_orphaned=is_orphaned), name)
-    domain = connect.lookupByName(name)
-    if domain.isActive():
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"domain {name} is running: first run virsh shutdown {name} or virsh destroy {name}",
-            field="domain",
-        )
-    mark = query_mark(domain)
-    assert mark is not None, "an orphaned domain always has Blixard metadata"
-    delete_volume_snapshots(domain)
-    domain.undefineFlags(UNDEFINE_ALL)
-    return mark.directory
 
 
 def describe(
@@ -109,7 +90,7 @@ def _inspect_domain(domain: Any, owner: str, is_orphaned: OrphanPredicate) -> Fo
     paths = tuple(map(_disk_path, disks))
     owner_problem = "" if mark is None or orphaned else "it belongs to another Blixard node"
     if orphaned and root.find("devices/disk[@type='network']/source[@protocol!='nbd']") is not None:
-        owner_problem = "it has disks in a shared pool: see 'blixard pool orphans POOL'"
+        owner_problem = "it has disks in a shared pool: see 'blixard unused list'"
     return ForeignDomain(
         name=domain.name(),
         uuid=domain.UUIDString(),

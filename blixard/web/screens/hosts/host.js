@@ -30,7 +30,6 @@ import { ACQUIRE, AcquireLockDialog, LockNotice, useLock } from "./lock.js";
 import { Network } from "./network.js";
 import { OldDisks } from "./old-disks.js";
 import { AllocationMeter, HostState, StorageMeter, useMembers, VcpuMeter } from "./status.js";
-import { Trash } from "./trash.js";
 import { HostVms } from "./vms.js";
 
 const CRUMBS = [{ label: "Hosts", href: href("hosts") }];
@@ -165,6 +164,5 @@ function Overview({ node, member, vms }) {
     </div>
     ${seesUsage && html`<${UsageCharts} node=${node.name} />`}
     ${vms.some((vm) => vm.ha) && html`<${LossPlan} without=${node.name} />`}
-    <${OldDisks} node=${node.name} />
-    ${!node.silent_since_ms && html`<${Trash} node=${node.name} />`}`;
+    <${OldDisks} node=${node.name} />`;
 }

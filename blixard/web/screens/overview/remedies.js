@@ -32,6 +32,15 @@ async function oldDisk(id) {
 }
 
 /**
+ * @param {string} key the entry's ID or UUID
+ * @param {string} node
+ */
+async function unusedEntry(key, node) {
+  const { entries } = await call("UnusedDataService/ListUnusedData", { node });
+  return { entry: existing(entries.find(({ id, uuid }) => key === id || key === uuid)) };
+}
+
+/**
  * Without an ID, the cluster chooses the backup, as it does for the command.
  * @param {string} name
  */
@@ -42,6 +51,7 @@ const power = () => import("../vm/power-dialogs.js");
 const restores = () => import("../vm/backup-dialogs.js");
 const hosts = () => import("../hosts/dialogs.js");
 const oldDisks = () => import("../hosts/old-disks.js");
+const unused = () => import("../hosts/unused-data.js");
 const repairs = () => import("./repair-dialogs.js");
 
 /**
@@ -89,15 +99,14 @@ const TABLE = [
   ["volume delete @(?: --no-wait)?", "Delete volume", "VolumeService/ApplyVolume",
     async (name) => openDialog((await import("../volumes/volumes.js")).DeleteDialog,
       { volume: existing(snapshot.value.volumes.get(name)) })],
-  ["pool (?:orphans|adopt) @(?: @ --name @)?", "Adopt", "PoolService/AdoptDisk",
-    async (pool, uuid, name) => openDialog((await import("../pools/orphans.js")).AdoptDialog, { pool, initial: { uuid, name } })],
+  ["unused adopt @ --node @(?: --name @)?", "Adopt", "UnusedDataService/AdoptUnusedData",
+    async (id, node, newName) => openDialog((await unused()).AdoptDialog, { ...(await unusedEntry(id, node)), newName })],
+  ["unused delete @ --node @ --to-trash", "Move to trash", "UnusedDataService/DeleteUnusedData",
+    async (id, node) => openDialog((await unused()).DeleteDialog, { ...(await unusedEntry(id, node)), toTrash: true })],
   ["unused list --node @", "Unused data", "UnusedDataService/ListUnusedData",
-    async (node) => openDialog((await import("../hosts/unused-data.js")).UnusedDataDialog, { node })],
+    async (node) => openDialog((await unused()).UnusedDataDialog, { node })],
   ["pool accept-empty @(?: --node @)?", "Accept the empty storage", "PoolService/AcceptEmptyPool",
     async (name, node) => openDialog((await import("../pools/dialogs.js")).AcceptEmptyDialog, { name, node })],
-  ["trash add @ --node @", "Move to trash", "TrashService/AddToTrash",
-    async (id, node) => openDialog((await import("../hosts/trash.js")).TrashDialog,
-      { action: "add", entry: existing((await call("TrashService/ListTrash", { node })).entries.find((entry) => entry.id === id)) })],
   ["network update @((?: --node \\S+)+)", "Limit to working hosts", "NetworkService/SetNetwork",
     async (name, flags) => openDialog((await import("../networks/dialogs.js")).NetworkDialog,
       { base: existing((await call("NetworkService/GetNetwork", { name })).network), nodes: flags.split(" --node ").slice(1) })],

@@ -5,7 +5,6 @@ import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { ACCEPT_EMPTY, AcceptEmptyDialog, DELETE, DeleteDialog, PoolDialog, SET } from "./dialogs.js";
-import { ADOPT, AdoptDialog } from "./orphans.js";
 
 /** @typedef {Schema<"Pool">} Pool */
 
@@ -74,12 +73,6 @@ const COLUMNS = [
           icon: "edit",
           needs: SET,
           onSelect: () => openDialog(PoolDialog, { base: { spec, revision } }),
-        },
-        spec.shared && {
-          label: "Orphaned disks",
-          icon: "restore",
-          needs: ADOPT,
-          onSelect: () => openDialog(AdoptDialog, { pool: spec.name ?? "" }),
         },
         ...acceptItems(spec, nodes),
         {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model.trash import TrashState
 from blixard.model.vm import VmSpec, WaitCondition
+from tests.support.clusters.stray_data import listed_trash
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import (
     STORE,
@@ -43,9 +43,9 @@ def delete_everything(cluster: Cluster) -> None:
     client.delete_vm_backups([backup.id for backup in client.vm_backups()])
 
     def leftovers() -> str:
-        for entry in (entry for node in cluster.hosts for entry in client.trash(node=node)):
-            if entry.state is TrashState.TRASHED:
-                client.purge_trash(entry.id, node=entry.node)
+        for entry in (entry for node in cluster.hosts for entry in listed_trash(client, node)):
+            if entry.expires_at_ms:
+                client.delete_unused_data(entry.id, node=entry.node)
         records = (*client.volumes(), *client.old_disks(), *client.operations(running=True))
         on_hosts = (
             f"{name}: {found}" for name, host in cluster.hosts.items() for found in _leftovers(host)

@@ -34,7 +34,7 @@ WITHOUT_STEP = {
         "ImportVm AdoptVm"
     ),
     "the call needs a lost site, undescribed data or new addresses, which no step causes": (
-        "AdoptDisk DiscardForeignDomain DeclareLost LocateMember"
+        "DeclareLost LocateMember"
     ),
     "the call overrides the run permit, so a guest may then run twice": "StartVmAlone",
     "only a removed node makes the call, which changes nothing in the cluster": "LeaveCluster",

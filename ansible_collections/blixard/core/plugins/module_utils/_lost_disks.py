@@ -2,14 +2,13 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Recreates lost disks, accepts empty pools, and lists and adopts orphaned disks."""
+"""Recreates lost disks, and accepts empty pools."""
 
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 from ansible_collections.blixard.core.plugins.module_utils._vm import wait_until
 
 
@@ -22,7 +21,9 @@ def recreate(client: Client, params: dict, check_mode: bool) -> dict:
         request["firmware_state"], subject = True, f"the firmware state of VM {name}"
     reply = client.call("VmService/RecreateVmDisk", request)
     before, after = ("lost", "blank") if reply["changed"] else ("present", "present")
-    result = dict(change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"])
+    result = dict(
+        change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"]
+    )
     return _with_defined_vm(client, params, result, check_mode)
 
 
@@ -32,28 +33,14 @@ def accept_empty_pool(client: Client, params: dict, check_mode: bool) -> dict:
     reply = client.call("PoolService/AcceptEmptyPool", request)
     losses = {"vms": reply["vms"], "volumes": reply["volumes"]}
     after = {"storage": "accepted"}
-    before, after = ({"storage": "empty"}, dict(after, lost=losses)) if reply["changed"] else (after, after)
-    return dict(change_result(f"pool {params['name']}", before, after, check_mode), pool=reply["pool"], **losses)
-
-
-def orphans(client: Client, params: dict) -> dict:
-    """Return the orphaned disks of a pool."""
-    reply = client.call("PoolService/ListOrphanedDisks", {"name": params["pool"], "node": params["node"] or ""})
-    return dict(reply, changed=False, msg=format_count(len(reply["disks"]), "orphaned disk"))
-
-
-def adopt(client: Client, params: dict, check_mode: bool) -> dict:
-    """Adopt an orphaned disk unless it has been adopted, and return the task result."""
-    settings = ("name", "vcpus", "firmware", "secure_boot", "tpm")
-    request = {option: params[option] or "" for option in ("pool", "uuid", "node", "tenant")}
-    request["spec"] = {option: params[option] for option in settings if params[option] is not None}
-    if params["memory"]:
-        request["spec"]["memory_mib"] = mib("memory", params["memory"])
-    reply = client.call("PoolService/AdoptDisk", dict(request, dry_run=check_mode))
-    kind, after = "vm" if reply.get("vm") else "volume", {"pool": params["pool"], "uuid": params["uuid"]}
-    result = change_result(f"{kind} {params['name']}", None if reply["changed"] else after, after, check_mode)
-    result[kind] = reply[kind]
-    return _with_defined_vm(client, params, result, check_mode) if kind == "vm" else result
+    before, after = (
+        ({"storage": "empty"}, dict(after, lost=losses)) if reply["changed"] else (after, after)
+    )
+    return dict(
+        change_result(f"pool {params['name']}", before, after, check_mode),
+        pool=reply["pool"],
+        **losses,
+    )
 
 
 def _with_defined_vm(client: Client, params: dict, result: dict, check_mode: bool) -> dict:

@@ -11,7 +11,7 @@ from collections import Counter
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import format_count
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
 _LIST = "UnusedDataService/ListUnusedData"
 _ADOPT = "UnusedDataService/AdoptUnusedData"
@@ -39,7 +39,10 @@ def apply(client: Client, params: dict, check_mode: bool) -> dict:
     if entry is None:
         if warnings:  # The entry may be in the storage that the list omits.
             raise ApiError("unavailable", f"{subject} is not listed, but {warnings[0]}")
-        return dict(change_result(subject, None, None, check_mode), msg=f"{params['node']} does not list {subject}")
+        return dict(
+            change_result(subject, None, None, check_mode),
+            msg=f"{params['node']} does not list {subject}",
+        )
     request = {
         "node": params["node"],
         "id": params["id"],
@@ -47,9 +50,33 @@ def apply(client: Client, params: dict, check_mode: bool) -> dict:
         "dry_run": check_mode,
     }
     before = {"kind": entry["kind"], "name": entry["name"]}
-    if params["state"] == "absent":
-        client.call(_DELETE, request)
-        return change_result(subject, before, None, check_mode)
+    if params["state"] != "adopted":
+        to_trash = params["state"] == "trashed"
+        after = dict(before, kind="trash", expires=True) if to_trash else None
+        if to_trash and entry["kind"] == "trash" and entry.get("expires_at_ms"):
+            return change_result(subject, after, after, check_mode)
+        client.call(
+            _DELETE,
+            dict(
+                request, **_given(to_trash=to_trash, ignore_protection=params["ignore_protection"])
+            ),
+        )
+        return change_result(subject, before, after, check_mode)
+    spec = {
+        name: params[name]
+        for name in ("vcpus", "firmware", "secure_boot", "tpm")
+        if params[name] is not None
+    }
+    if params["memory"]:
+        spec["memory_mib"] = mib("memory", params["memory"])
+    request.update(
+        _given(
+            spec=spec,
+            update_mask=list(spec),
+            tenant=params["tenant"],
+            host_is_off=params["host_is_off"],
+        )
+    )
     reply = client.call(
         _ADOPT,
         dict(request, new_name=params["new_name"] or "", without_nics=params["without_nics"]),
@@ -146,10 +173,16 @@ def _list(client: Client, node: str | None, pool: str | None) -> tuple[list[dict
     return list(entries.values()), warnings
 
 
+def _given(**fields: object) -> dict:
+    """Omit the empty fields, which a node of the previous release would refuse."""
+    return {name: value for name, value in fields.items() if value}
+
+
 def _adopted(reply: dict) -> tuple[str, str]:
-    return (
-        ("vm", reply["vm"]["spec"]["name"]) if reply["vm"] else ("volume", reply["volume"]["name"])
-    )
+    if reply["vm"]:
+        return "vm", reply["vm"]["spec"]["name"]
+    kind = "volume" if reply["volume"] else "image"
+    return kind, reply[kind]["name"]
 
 
 def _with_warnings(result: dict, warnings: list[str]) -> dict:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_unused_data
-short_description: Adopt or delete an orphan of a Blixard node
+short_description: Adopt or delete data that no Blixard VM uses
 version_added: "0.19.0"
 description:
   - Changes an entry that M(blixard.core.blixard_unused_data_info) lists. Needs an administrator for all tenants.
@@ -24,20 +24,50 @@ options:
     required: true
   state:
     description:
-      - V(adopted) turns an orphan or a trash entry into a stopped VM or a volume, with the settings that are recorded with its disks.
-      - V(absent) deletes an orphan permanently.
+      - V(adopted) turns the entry into a stopped VM, a volume or an image, with the settings that are recorded with its disks.
+      - V(trashed) keeps a refused deletion or an orphan in the trash for 7 days.
+      - V(absent) deletes the data permanently.
     type: str
-    choices: [adopted, absent]
+    choices: [adopted, trashed, absent]
     required: true
   new_name:
-    description: Name of the VM or volume. The default is its former name.
+    description:
+      - Name of the VM or volume, or C(NAME:VERSION) of the image. The default is the former name.
+      - If the VM or volume with this name has lost its disk, an orphan in a shared pool takes that place.
     type: str
+  tenant:
+    description: Tenant of the adopted data. The default is its former tenant.
+    type: str
+  vcpus:
+    description: Number of virtual CPUs, instead of the recorded number.
+    type: int
+  memory:
+    description: Memory size, in MiB or with a unit, such as V(2GiB), instead of the recorded size.
+    type: str
+  firmware:
+    description: Firmware with which the guest was installed. Needed for a disk without a description.
+    type: str
+    choices: [bios, uefi]
+  secure_boot:
+    description: Whether the guest uses secure boot.
+    type: bool
+  tpm:
+    description: Whether the guest has a TPM.
+    type: bool
   without_nics:
     description: Whether to omit the network interfaces, for example because a network no longer exists.
     type: bool
     default: false
   old_cluster_is_off:
     description: Confirms that no host of another cluster can use the data. Required for an entry of the kind C(other_cluster).
+    type: bool
+    default: false
+  host_is_off:
+    description: Confirms that the unreachable host whose drive holds an entry of the kind C(other_node) is off.
+    type: bool
+    default: false
+  ignore_protection:
+    description: Whether to delete data of a VM or volume that was protected against deletion.
     type: bool
     default: false
 attributes:
@@ -71,6 +101,10 @@ volume:
   description: The adopted volume.
   type: dict
   returned: if the task adopts a volume
+image:
+  description: The adopted image.
+  type: dict
+  returned: if the task adopts an image
 diff:
   description: The state before and after the task.
   type: dict
@@ -86,6 +120,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import UNUSED_DATA
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._unused_data import apply

@@ -11,7 +11,7 @@ module: blixard_unused_data_info
 short_description: List the data that no Blixard VM uses
 version_added: "0.19.0"
 description:
-  - Lists deleted VMs, old disks, the trash, orphans, and the disks of other clusters. Needs an administrator for all tenants.
+  - Lists deleted VMs, old disks, the trash, orphans, and the disks of other clusters and nodes. Needs an administrator for all tenants.
 options:
   node:
     description: Node whose data is listed. The default is all nodes that answer.
@@ -45,7 +45,7 @@ RETURN = r"""
 entries:
   description: >-
     The entries, each with C(id), C(kind), C(name), C(uuid), C(node), C(pool), C(paths), C(size_bytes), C(origin), C(restore_command),
-    C(delete_command), C(note), C(is_adoptable) and C(is_importable).
+    C(delete_command), C(note), C(is_adoptable), C(is_importable), C(expires_at_ms) and C(is_protected).
   type: list
   elements: dict
   returned: success
@@ -60,6 +60,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import UNUSED_DATA_INFO
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._unused_data import info

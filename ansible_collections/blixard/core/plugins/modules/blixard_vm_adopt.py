@@ -24,11 +24,9 @@ options:
       Name of the new VM. It must differ from the domain's name, because both are on the same host.
     type: str
   state:
-    description:
-      - V(discarded) removes a leftover domain and its disk, if Blixard created the domain for a VM
-        that no longer exists in the cluster. Other domains are never removed.
+    description: The only state. M(blixard.core.blixard_unused_data) deletes a leftover domain.
     type: str
-    choices: [adopted, discarded]
+    choices: [adopted]
     default: adopted
   pool:
     description: Storage pool for the disks of the new VM.
@@ -90,9 +88,10 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_ADOPT
-from ansible_collections.blixard.core.plugins.module_utils._vm_import import adopt
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
+from ansible_collections.blixard.core.plugins.module_utils._vm_import import adopt
 
 
 def main() -> None:

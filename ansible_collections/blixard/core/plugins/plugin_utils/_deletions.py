@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ansible.module_utils.parsing.convert_bool import boolean
+
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
-DELETING_STATES = ("absent", "purged", "pruned", "reverted", "discarded")
+DELETING_STATES = ("absent", "purged", "pruned", "reverted", "trashed")
 _DELETING_FLAGS = ("purge", "replace", "data_lost", "host_is_off")
 _ENTRY_REMOVALS = ("remove_labels", "remove_ingress", "remove_egress", "remove_allowed_addresses")
 
@@ -32,7 +33,9 @@ def is_deletion(spec: Mapping, args: Mapping) -> bool:
 
 def may_delete_data(spec: Mapping, params: Mapping) -> bool:
     """Return whether a task is a deletion, or has a setting that makes the cluster delete copies of VMs."""
-    removes_replicas = any((options.get("protect") or {}).get("copies") == 0 for options in _option_sets(params))
+    removes_replicas = any(
+        (options.get("protect") or {}).get("copies") == 0 for options in _option_sets(params)
+    )
     return is_deletion(spec, params) or removes_replicas or params.get("keep") is not None
 
 

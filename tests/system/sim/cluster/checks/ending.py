@@ -15,11 +15,11 @@ from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
-from blixard.model.trash import TrashKind, TrashState
 from blixard.model.unused_data import UnusedKind
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
+from tests.support.clusters.stray_data import listed_trash
 from tests.support.simulation import threads
 from tests.system.lab.sequences.model import SHARED_POOL
 from tests.system.sim.cluster.checks.losses import disk_keys
@@ -151,9 +151,9 @@ def _damaged_data(world: World, client: Client) -> Iterator[str]:
 
 def _records(world: World, client: Client) -> Iterator[str]:
     client.set_vm_retention(0)
-    for disk in client.orphaned_disks(SHARED_POOL):
-        if disk.uuid in world.data.losses.orphaned:
-            client.adopt_disk(SHARED_POOL, disk.uuid, VmSpec(name=f"orphan-{disk.uuid[:8]}"))
+    for disk in client.unused_data(pool=SHARED_POOL).entries:
+        if disk.kind is UnusedKind.ORPHAN and disk.uuid in world.data.losses.orphaned:
+            client.delete_unused_data(disk.id, ignore_protection=True)
     state = world.state
     deletions = (
         *(partial(client.delete_vm, vm.name, force=True) for vm in state.vms.values()),
@@ -179,14 +179,15 @@ def _files(world: World, client: Client) -> Iterator[str]:
         client.delete_vm_backups(backups, node=node, data_lost=True)
     for node, key in world.data.losses.kept_stagings:  # The manual leaves these to the operator.
         Staging(Layout(world[node].data_dir).vms, key).discard()
-    for entry in (entry for node in world.hypervisors for entry in client.trash(node=node)):
-        is_unknown = entry.kind is TrashKind.REPLICA and entry.node in world.data.losses.reinstalled
-        if entry.state is not TrashState.REFUSED or world.state.history_gaps or is_unknown:
-            client.purge_trash(entry.id, node=entry.node)
+    for entry in (entry for node in world.hypervisors for entry in listed_trash(client, node)):
+        is_replica = entry.origin.startswith("the replica")
+        is_unknown = is_replica and entry.node in world.data.losses.reinstalled
+        if entry.expires_at_ms or world.state.history_gaps or is_unknown:
+            client.delete_unused_data(entry.id, node=entry.node, ignore_protection=True)
     for node in world.hypervisors:
         for unused in client.unused_data(node=node, pool="default").entries:
             if unused.kind is UnusedKind.ORPHAN and unused.uuid in world.data.losses.orphaned:
-                client.delete_unused_data(unused.id, node=node)
+                client.delete_unused_data(unused.id, node=node, ignore_protection=True)
     layouts = (*(host.data_dir for host in world.hosts.values()), *world.root.glob("*/blixard-*"))
     for layout in map(Layout, layouts):
         for directory in (layout.vms, layout.volumes, layout.replicas):

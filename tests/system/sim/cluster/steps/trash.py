@@ -6,6 +6,7 @@ import os
 
 from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host.layout import Layout
+from tests.support.clusters.stray_data import listed_trash
 from tests.system.sim.cluster.actor import Actor, step
 
 
@@ -22,14 +23,9 @@ def abandon_restore(actor: Actor) -> None:
     actor.did(f"abandoned a restore on {node}")
 
 
-@step(1, "AddToTrash", "RestoreFromTrash", "PurgeTrash")
+@step(1, "DeleteUnusedData")
 def change_trash(actor: Actor) -> None:
     hosts = (host for host in actor.world.hosts.values() if any(host.data_dir.glob("trash/*")))
     node, admin = actor.pick(host.name for host in hosts), actor.admin
-    entry = actor.pick(admin.trash(node=node), lambda entry: entry.id)
-    if actor.chance(0.3):
-        admin.purge_trash(entry.id, node=node)
-    elif actor.chance(0.6):
-        admin.restore_from_trash(entry.id, node=node)
-    else:
-        admin.add_to_trash(entry.id, node=node)
+    entry = actor.pick(listed_trash(admin, node), lambda entry: entry.id)
+    admin.delete_unused_data(entry.id, node=node, to_trash=actor.chance(0.7))

@@ -1,1 +1,0 @@
-"""The handlers for the trash, which is in `blixard.reconcile.deletion`."""
