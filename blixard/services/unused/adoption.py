@@ -267,11 +267,10 @@ async def _measure(node_ctx: NodeContext, data: UnrecordedData, uuid: str) -> Fo
     )
     if size_bytes is None:
         raise BlixardError(Code.NOT_FOUND, f"the disk {data.disk} has been removed")
-    images = node_ctx.images.root
-    if data.former_root and image and Path(image).parent != images:
+    if data.former_root and image and image != str(own := node_ctx.images.path(Path(image).name)):
         message = (
-            f"{data.disk} refers to its image in {Path(image).parent}, and node {node_ctx.node} "
-            f"keeps images in {images}: use a node with the former data directory"
+            f"the disk expects its base image in {Path(image).parent}, and node {node_ctx.node} "
+            f"keeps it in {own.parent}: use a node with the former data directory"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     return FoundDisk(data.pool, uuid, size_bytes, Path(image).name or EMPTY_BASE_SHA256)

@@ -71,8 +71,7 @@ async def _delete_entry(
         await _require_unprotected(finder, request, data)
     await upkeep.delete(node_ctx.gate, entry, to_trash=request.to_trash, dry_run=request.dry_run)
     if not (request.dry_run or (is_trashed and request.to_trash)):
-        fields = (_outcome(request), *audit_fields(view))
-        record_local_change(node_ctx, ctx.call, f"unused/{entry.id}", fields)
+        _audit(ctx, request, entry.id, audit_fields(view))
     return view.paths
 
 
@@ -99,8 +98,7 @@ async def _delete_orphan(
     entry = await gate.trash.new_entry(guest_data, await gate.examine(guest_data, Cause.DISCARDED))
     await upkeep.delete(gate, entry, to_trash=request.to_trash, dry_run=request.dry_run)
     if not request.dry_run:
-        fields = (_outcome(request), f"uuid={data.uuid}", f"path={data.path}")
-        record_local_change(node_ctx, ctx.call, f"unused/{data.id}", fields)
+        _audit(ctx, request, data.id, (f"uuid={data.uuid}", f"path={data.path}"))
         with suppress(BlixardError):  # The data is gone, and the rest uses little space.
             await selection.forget(node_ctx, data)
     return data.paths
@@ -117,8 +115,12 @@ async def _require_unprotected(
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="ignore_protection")
 
 
-def _outcome(request: r.DeleteUnusedDataRequest) -> str:
-    return "trashed" if request.to_trash else "deleted"
+def _audit(
+    ctx: CallContext, request: r.DeleteUnusedDataRequest, entry_id: str, fields: tuple[str, ...]
+) -> None:
+    # Two resources, because the log merges repeated calls on one resource into the first record.
+    kind, outcome = ("trash", "trashed") if request.to_trash else ("unused", "deleted")
+    record_local_change(ctx.node_ctx, ctx.call, f"{kind}/{entry_id}", (outcome, *fields))
 
 
 def _not_for_the_trash() -> BlixardError:

@@ -195,7 +195,7 @@ async def copy_firmware(node_ctx: NodeContext, source: Source, vm: VmRecord) -> 
 
 
 async def clean_up(ctx: CallContext, source: Source, moved: Sequence[UnrecordedData]) -> None:
-    """Remove the former descriptions of the adopted disks, and the entry if it has no other disk."""
+    """Remove the former descriptions of the adopted disks, and an entry without other disks."""
     node_ctx, gate, selected = ctx.node_ctx, ctx.node_ctx.gate, source.selected
     for data in moved:
         await selection.forget(node_ctx, data)

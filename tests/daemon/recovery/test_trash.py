@@ -173,7 +173,8 @@ async def test_changes_are_audited_and_dry_runs_change_nothing(cluster: Operated
     assert Path(*entry.paths).exists()
     await delete(entry.id)
     assert not Path(*entry.paths).exists()
-    assert (await cluster.run("audit list")).count(f"unused/{entry.id}") == 2
+    audit = await cluster.run("audit list --method DeleteUnusedData")
+    assert f"trash/{entry.id}" in audit and f"unused/{entry.id}" in audit
     assert f"trash/{entry.id}" in await cluster.run("audit list --method AddToTrash")
 
 

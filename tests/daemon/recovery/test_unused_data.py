@@ -30,6 +30,7 @@ from tests.support.storage.local_pool import (
     add_pooled_vm,
     assert_is_complete,
     create_pool,
+    disk_files,
     pool_layout,
     read_disks,
 )
@@ -352,7 +353,7 @@ async def test_protected_vm_of_another_cluster_needs_two_confirmations(
 ) -> None:
     await create_pool(cluster)
     await add_pooled_vm(cluster, "db", "--deletion-protection")
-    disk, cluster_id = cluster.files("db")[0], cluster.state.cluster_id
+    disk, cluster_id = disk_files(cluster, "db")[0], cluster.state.cluster_id
     await new_cluster(cluster)
     entry = (await listed(cluster))["db"]
     assert entry.is_protected
@@ -371,7 +372,7 @@ async def test_protected_vm_of_another_cluster_needs_two_confirmations(
 async def test_import_plan_checks_the_path_of_the_base_image(cluster: OperatedCluster) -> None:
     await create_pool(cluster)
     await add_pooled_vm(cluster, "db")
-    disk, images = cluster.files("db")[0], cluster["node1"].context.images.root
+    disk, images = disk_files(cluster, "db")[0], cluster["node1"].context.images.root
     await new_cluster(cluster)
     move_base_image(disk, images, Path("/srv/blixard/images"))
     for option in ("--dry-run", "--old-cluster-is-off"):
@@ -389,7 +390,9 @@ async def test_deleted_vm_and_its_old_disk_are_adopted(cluster: OperatedCluster)
     await cluster.run("cluster retention --keep 1d")
     data = await cluster.add_vm("db", "--tenant red --image tiny:1")
     await cluster.run("vm stop db --force")
-    await cluster.run("vm rebuild db --image tiny:1")
+    (cluster.root / "newer.img").write_bytes(b"y" * 65536)
+    await cluster.run(f"image import {cluster.root}/newer.img --name newer --version 1 --tenant red")
+    await cluster.run("vm rebuild db --image newer:1")
     await cluster.until(lambda: any(disk.paths for disk in cluster.state.old_disks.values()))
     (key,), uuid = cluster.state.old_disks, cluster.vm("db").uuid
     await cluster.run("vm delete db --force")
@@ -430,7 +433,7 @@ async def add_pool_on_two_hosts(cluster: OperatedCluster) -> tuple[Path, Path, l
     """Return the pool's directories of node1 and node2, and the data of node2's VM db."""
     await cluster.add_hosts("node2", "node3")
     await create_pool(cluster)
-    data = await cluster.add_vm("db", "--pool fast", node="node2")
+    data = await add_pooled_vm(cluster, "db", "--node node2")
     await cluster.run("vm stop db --force")
     pool = cluster.state.pools["fast"]
     return root_of(pool, "node1"), root_of(pool, "node2"), data
@@ -465,7 +468,7 @@ async def test_vm_is_saved_from_the_drive_of_a_dead_host(
     monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.1)
     own, _, data = await add_pool_on_two_hosts(cluster)
     images = (cluster[node].context.images.root for node in ("node2", "node1"))
-    move_base_image(cluster.files("db")[0], *images)
+    move_base_image(disk_files(cluster, "db")[0], *images)
     await cluster["node2"].stop()
     await cluster.until(lambda: unreachable_reason(cluster.state, "node2"))
     shutil.rmtree(own)
@@ -478,7 +481,7 @@ async def test_vm_is_saved_from_the_drive_of_a_dead_host(
     assert "--host-is-off" in await run(cluster, entry.restore_command, code=1)
     await run(cluster, f"{entry.restore_command} --host-is-off --name saved")
     await cluster.run("vm start saved")
-    assert cluster.read("saved") == data
+    assert read_disks(cluster, "saved") == data
 
 
 async def test_lost_disk_on_a_drive_in_another_host_is_reported(

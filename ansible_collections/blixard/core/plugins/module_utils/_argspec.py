@@ -13,11 +13,7 @@ from __future__ import annotations
 import os
 
 from ansible.module_utils.errors import AnsibleFallbackNotFound
-
-from ansible_collections.blixard.core.plugins.module_utils._documented_options import (
-    CONNECTION,
-    MODULES,
-)
+from ansible_collections.blixard.core.plugins.module_utils._documented_options import CONNECTION, MODULES
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import SECRETS
 
 DEFAULT_ENDPOINT = CONNECTION["endpoint"]["default"][0]
@@ -74,11 +70,7 @@ BACKUP_DRILL = _spec("blixard_backup_drill")
 RECOVERY_POINT_INFO = _spec("blixard_recovery_point_info")
 BACKUP_INFO = _spec("blixard_backup_info")
 BACKUP_SCHEDULE = _spec("blixard_backup_schedule")
-BMC = _spec(
-    "blixard_bmc",
-    no_log={"password": True},
-    required_if=[("state", "present", ("address", "username"))],
-)
+BMC = _spec("blixard_bmc", no_log={"password": True}, required_if=[("state", "present", ("address", "username"))])
 CLUSTER = _spec("blixard_cluster")
 CLUSTER_BACKUP = _spec("blixard_cluster_backup")
 CLUSTER_INFO = _spec("blixard_cluster_info")
@@ -90,10 +82,7 @@ HA_INFO = _spec("blixard_ha_info")
 IMAGE = _spec(
     "blixard_image",
     no_log={"url_password": True, "url_headers": True},
-    mutually_exclusive=[
-        ("path", "controller_path", "node_path", "url", "catalog"),
-        ("sha256", "checksum", "catalog"),
-    ],
+    mutually_exclusive=[("path", "controller_path", "node_path", "url", "catalog"), ("sha256", "checksum", "catalog")],
 )
 IMAGE_EXPORT = _spec("blixard_image_export")
 IMAGE_INFO = _spec("blixard_image_info")
@@ -105,10 +94,7 @@ NETWORK_INFO = _spec("blixard_network_info")
 NODE = _spec("blixard_node")
 NODE_HEALTH_INFO = _spec("blixard_node_health_info")
 NODE_INFO = _spec("blixard_node_info")
-NOTIFICATION_TARGET = _spec(
-    "blixard_notification_target",
-    no_log={"password": True, "url": True, "headers": True, "routing_key": True},
-)
+NOTIFICATION_TARGET = _spec("blixard_notification_target", no_log={"password": True, "url": True, "headers": True, "routing_key": True})
 VM_LIVE_COPY = _spec("blixard_vm_live_copy")
 VM_RECREATE_DISK = _spec("blixard_vm_recreate_disk")
 UNUSED_DATA = _spec("blixard_unused_data")
@@ -151,9 +137,7 @@ VM_COPY = _spec(
     required_one_of=[("src", "content")],
     required_if=[("direction", "from_vm", ("src",))],
 )
-VM_EXEC = _spec(
-    "blixard_vm_exec", mutually_exclusive=[("argv", "shell")], required_one_of=[("argv", "shell")]
-)
+VM_EXEC = _spec("blixard_vm_exec", mutually_exclusive=[("argv", "shell")], required_one_of=[("argv", "shell")])
 VM_EXPORT = _spec("blixard_vm_export")
 VM_IMPORT = _spec("blixard_vm_import")
 VM_INFO = _spec("blixard_vm_info")

@@ -21,9 +21,7 @@ def recreate(client: Client, params: dict, check_mode: bool) -> dict:
         request["firmware_state"], subject = True, f"the firmware state of VM {name}"
     reply = client.call("VmService/RecreateVmDisk", request)
     before, after = ("lost", "blank") if reply["changed"] else ("present", "present")
-    result = dict(
-        change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"]
-    )
+    result = dict(change_result(subject, {"data": before}, {"data": after}, check_mode), vm=reply["vm"])
     return _with_defined_vm(client, params, result, check_mode)
 
 
@@ -33,14 +31,8 @@ def accept_empty_pool(client: Client, params: dict, check_mode: bool) -> dict:
     reply = client.call("PoolService/AcceptEmptyPool", request)
     losses = {"vms": reply["vms"], "volumes": reply["volumes"]}
     after = {"storage": "accepted"}
-    before, after = (
-        ({"storage": "empty"}, dict(after, lost=losses)) if reply["changed"] else (after, after)
-    )
-    return dict(
-        change_result(f"pool {params['name']}", before, after, check_mode),
-        pool=reply["pool"],
-        **losses,
-    )
+    before, after = ({"storage": "empty"}, dict(after, lost=losses)) if reply["changed"] else (after, after)
+    return dict(change_result(f"pool {params['name']}", before, after, check_mode), pool=reply["pool"], **losses)
 
 
 def _with_defined_vm(client: Client, params: dict, result: dict, check_mode: bool) -> dict:

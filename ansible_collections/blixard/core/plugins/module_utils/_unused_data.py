@@ -39,10 +39,7 @@ def apply(client: Client, params: dict, check_mode: bool) -> dict:
     if entry is None:
         if warnings:  # The entry may be in the storage that the list omits.
             raise ApiError("unavailable", f"{subject} is not listed, but {warnings[0]}")
-        return dict(
-            change_result(subject, None, None, check_mode),
-            msg=f"{params['node']} does not list {subject}",
-        )
+        return dict(change_result(subject, None, None, check_mode), msg=f"{params['node']} does not list {subject}")
     request = {
         "node": params["node"],
         "id": params["id"],
@@ -55,28 +52,12 @@ def apply(client: Client, params: dict, check_mode: bool) -> dict:
         after = dict(before, kind="trash", expires=True) if to_trash else None
         if to_trash and entry["kind"] == "trash" and entry.get("expires_at_ms"):
             return change_result(subject, after, after, check_mode)
-        client.call(
-            _DELETE,
-            dict(
-                request, **_given(to_trash=to_trash, ignore_protection=params["ignore_protection"])
-            ),
-        )
+        client.call(_DELETE, dict(request, **_given(to_trash=to_trash, ignore_protection=params["ignore_protection"])))
         return change_result(subject, before, after, check_mode)
-    spec = {
-        name: params[name]
-        for name in ("vcpus", "firmware", "secure_boot", "tpm")
-        if params[name] is not None
-    }
+    spec = {name: params[name] for name in ("vcpus", "firmware", "secure_boot", "tpm") if params[name] is not None}
     if params["memory"]:
         spec["memory_mib"] = mib("memory", params["memory"])
-    request.update(
-        _given(
-            spec=spec,
-            update_mask=list(spec),
-            tenant=params["tenant"],
-            host_is_off=params["host_is_off"],
-        )
-    )
+    request.update(_given(spec=spec, update_mask=list(spec), tenant=params["tenant"], host_is_off=params["host_is_off"]))
     reply = client.call(
         _ADOPT,
         dict(request, new_name=params["new_name"] or "", without_nics=params["without_nics"]),

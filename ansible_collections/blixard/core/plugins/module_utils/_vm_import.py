@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import tarfile
-from collections.abc import Callable
+from typing import Callable
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
@@ -40,11 +40,7 @@ def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
 def adopt(client: Client, params: dict, check_mode: bool) -> dict:
     """Create a VM from a domain unless the name is taken."""
     fields = dict(_size_fields(params), **({"pool": params["pool"]} if params["pool"] else {}))
-    request = {
-        "domain": params["domain"],
-        "spec": dict(fields, name=params["name"]),
-        "update_mask": list(fields),
-    }
+    request = {"domain": params["domain"], "spec": dict(fields, name=params["name"]), "update_mask": list(fields)}
     if params["live"]:  # older nodes lack this field
         request.update(live=True, dry_run=check_mode)
 
@@ -55,15 +51,9 @@ def adopt(client: Client, params: dict, check_mode: bool) -> dict:
             )
         domain = _find_domain(client, params["domain"])
         if domain is None:
-            raise ApiError(
-                "not_found", f"this node has no domain {params['domain']}", field="domain"
-            )
+            raise ApiError("not_found", f"this node has no domain {params['domain']}", field="domain")
         # Only warn, because an earlier task may shut the domain down.
-        return {
-            "warnings": [f"domain {domain['name']}: {domain['problem']}"]
-            if domain["problem"]
-            else []
-        }
+        return {"warnings": [f"domain {domain['name']}: {domain['problem']}"] if domain["problem"] else []}
 
     return _create_if_missing(client, params, check_mode, {"domain": params["domain"]}, make)
 
@@ -78,9 +68,7 @@ def list_domains(client: Client, params: dict) -> dict:
 def _upload(client: Client, request: dict, path: str, size: int) -> dict:
     sparse = _is_uncompressed_tar(path) and _accepts_sparse_uploads(client)
     idle_timeout = IDLE_TIMEOUT_SECONDS + (size / ZERO_BYTES_PER_SECOND_MIN if sparse else 0)
-    return client.upload(
-        "VmService/ImportVm", request, path, size, idle_timeout=idle_timeout, sparse=sparse
-    )
+    return client.upload("VmService/ImportVm", request, path, size, idle_timeout=idle_timeout, sparse=sparse)
 
 
 def _is_uncompressed_tar(path: str) -> bool:
@@ -104,27 +92,16 @@ def _find_domain(client: Client, name: str) -> dict | None:
 
 
 def _size_fields(params: dict) -> dict:
-    sizes = {
-        f"{option}_mib": mib(option, params[option])
-        for option in ("memory", "disk")
-        if params[option]
-    }
+    sizes = {f"{option}_mib": mib(option, params[option]) for option in ("memory", "disk") if params[option]}
     return sizes if params["vcpus"] is None else dict(sizes, vcpus=params["vcpus"])
 
 
 def _initial_fields(params: dict) -> dict:
-    fields = {
-        "power": "running" if params["start"] else "stopped",
-        "tenant": params["tenant"] or "",
-    }
-    return (
-        dict(fields, networks=params["networks"]) if params["networks"] else fields
-    )  # older nodes lack this field
+    fields = {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
+    return dict(fields, networks=params["networks"]) if params["networks"] else fields  # older nodes lack this field
 
 
-def _create_if_missing(
-    client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]
-) -> dict:
+def _create_if_missing(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:
     name = params["name"]
     vm = find(client, name)
     require_owner(f"vm {name}", vm, params["tenant"])
@@ -132,9 +109,7 @@ def _create_if_missing(
         return {"changed": False, "vm": vm, "msg": f"vm {name} already exists"}
     with map_error_fields({"spec.name": "name"}):
         reply = make()
-    result = change_result(
-        f"vm {name}", None, dict(source, start=params["start"], **_size_fields(params)), check_mode
-    )
+    result = change_result(f"vm {name}", None, dict(source, start=params["start"], **_size_fields(params)), check_mode)
     result.update(vm=reply.get("vm"), warnings=reply.get("warnings", []))
     if params["wait"] and not check_mode:
         try:

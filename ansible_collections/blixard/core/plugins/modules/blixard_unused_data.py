@@ -120,7 +120,6 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
-
 from ansible_collections.blixard.core.plugins.module_utils._argspec import UNUSED_DATA
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._unused_data import apply

@@ -88,10 +88,9 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
-
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_ADOPT
-from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vm_import import adopt
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:

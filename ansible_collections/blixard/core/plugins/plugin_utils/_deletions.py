@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from ansible.module_utils.parsing.convert_bool import boolean
-
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
@@ -33,9 +32,7 @@ def is_deletion(spec: Mapping, args: Mapping) -> bool:
 
 def may_delete_data(spec: Mapping, params: Mapping) -> bool:
     """Return whether a task is a deletion, or has a setting that makes the cluster delete copies of VMs."""
-    removes_replicas = any(
-        (options.get("protect") or {}).get("copies") == 0 for options in _option_sets(params)
-    )
+    removes_replicas = any((options.get("protect") or {}).get("copies") == 0 for options in _option_sets(params))
     return is_deletion(spec, params) or removes_replicas or params.get("keep") is not None
 
 

@@ -15,10 +15,7 @@ from typing import Any, NamedTuple
 
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._security_groups import (
-    RULE_LISTS,
-    is_returned_rule,
-)
+from ansible_collections.blixard.core.plugins.module_utils._security_groups import RULE_LISTS, is_returned_rule
 from ansible_collections.blixard.core.plugins.plugin_utils._deletions import is_deletion, state_of
 
 
@@ -52,14 +49,10 @@ _OVERWRITES = _warn("an existing file is overwritten", "force")
 _VM = {
     **_TENANT,
     **_refuse("the traffic of a new VM is not filtered", "security_groups"),
-    **_warn(
-        "a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"
-    ),
+    **_warn("a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"),
     **_warn("a new VM has no placement rules", "placement"),
     **_below("placement", _warn("the VM has no such rule", "apart", "together", "node_labels")),
-    **_warn(
-        "the interface is on the network user, which allows outgoing connections", "nics.network"
-    ),
+    **_warn("the interface is on the network user, which allows outgoing connections", "nics.network"),
     **_warn("a VM without replicas gets only one", "protect.copies"),
     **_refuse("the labels that the task does not list are removed", "purge_labels"),
     **_warn("the guest may write to the volume", "disks.read_only"),
@@ -82,11 +75,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("the task is not restricted to one VM", "name"),
         **_warn("a restore uses the newest backup, and a verification reads all backups", "backup"),
         **_warn("a restore targets the original VM", "new_name"),
-        **_warn(
-            "a restored VM has the labels of the original, which rules may select",
-            "new_labels",
-            "drop_labels",
-        ),
+        **_warn("a restored VM has the labels of the original, which rules may select", "new_labels", "drop_labels"),
         **_warn("a restored VM has the user data of the original", "without_user_data"),
         **_warn("a restore in place also replaces the volumes", "keep_volumes"),
     },
@@ -94,9 +83,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "BACKUP_SCHEDULE": {
         **_TENANT,
         **_warn("a new schedule keeps all backups", "keep"),
-        **_below(
-            "keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")
-        ),
+        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")),
     },
     "BMC": _warn("all CAs of the system are trusted", "ca_certificate"),
     "CLUSTER_BACKUP": _OVERWRITES,
@@ -112,15 +99,10 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     },
     "DEVICE_INFO": _filters("node"),
     "DOMAIN_INFO": _filters("name"),
-    "IMAGE": {
-        **_TENANT,
-        **_warn("the content is not verified against this checksum", "sha256", "checksum"),
-    },
+    "IMAGE": {**_TENANT, **_warn("the content is not verified against this checksum", "sha256", "checksum")},
     "IMAGE_EXPORT": _OVERWRITES,
     "IMAGE_INFO": _filters("name", "version"),
-    "MAINTENANCE_LOCK": _refuse(
-        "the quorum is not checked for any further node", "nodes", "keep_nodes"
-    ),
+    "MAINTENANCE_LOCK": _refuse("the quorum is not checked for any further node", "nodes", "keep_nodes"),
     "NETWORK": {
         **_refuse("a new network is open to all tenants", "tenant"),
         **_refuse("a new network on a bridge reaches the untagged network of the hosts", "vlan"),
@@ -134,9 +116,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),
     "OFFSITE_COPY": {
         **_warn("a new copy keeps all backups", "keep"),
-        **_below(
-            "keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")
-        ),
+        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")),
         **_warn("a new copy has no rate limit", "rate_mib"),
         **_refuse("a new copy locks no backups", "lock_days"),
     },
@@ -162,15 +142,8 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_refuse("a new group allows all outgoing connections", "egress"),
         **_below("ingress", _RULE),
         **_below("egress", _RULE),
-        **_refuse(
-            "unlisted entries are removed",
-            "purge_ingress",
-            "purge_egress",
-            "purge_allowed_addresses",
-        ),
-        **_warn(
-            "no entry is removed", "remove_ingress", "remove_egress", "remove_allowed_addresses"
-        ),
+        **_refuse("unlisted entries are removed", "purge_ingress", "purge_egress", "purge_allowed_addresses"),
+        **_warn("no entry is removed", "remove_ingress", "remove_egress", "remove_allowed_addresses"),
         **_below("remove_ingress", _REMOVED_RULE),
         **_below("remove_egress", _REMOVED_RULE),
     },
@@ -194,9 +167,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "VM_INFO": _filters("name", "node", "labels", "tenant"),
     "VM_MIGRATE": {**_ANY_NODE, **_warn("the task does not limit the bandwidth", "limit")},
     "VM_RECOVER": {**_ANY_NODE, **_refuse("the VM fails over to a replica", "old_disk")},
-    "VM_RECREATE_DISK": _refuse(
-        "a lost root disk is replaced with a blank disk", "volume", "firmware_state"
-    ),
+    "VM_RECREATE_DISK": _refuse("a lost root disk is replaced with a blank disk", "volume", "firmware_state"),
     "VM_SNAPSHOT": {
         **_refuse("the rules may delete any snapshot of the VM", "keep.prefix"),
         **_refuse("a snapshot of any age is used", "max_age"),
@@ -207,27 +178,14 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_below("defaults", _VM),
         **_below("vms", _VM),
     },
-    "VOLUME": {
-        **_TENANT,
-        **_ANY_NODE,
-        **_warn("a new volume can be deleted", "deletion_protection"),
-    },
+    "VOLUME": {**_TENANT, **_ANY_NODE, **_warn("a new volume can be deleted", "deletion_protection")},
     "VOLUME_INFO": _filters("name", "node", "vm", "tenant"),
 }
 """Name of an argument spec -> path of an option -> what happens without the option."""
 
 _ABSENT_SCOPE = ("tenant", "tenants", "name")
 """The widening options that have an effect with the state absent."""
-_DELETION_SCOPE = (
-    *_ABSENT_SCOPE,
-    "defaults",
-    "uuid",
-    "backup",
-    "new_name",
-    "keep_volumes",
-    "volume",
-    "old_disk",
-)
+_DELETION_SCOPE = (*_ABSENT_SCOPE, "defaults", "uuid", "backup", "new_name", "keep_volumes", "volume", "old_disk")
 """The widening options that determine what a deletion destroys."""
 _REMEDY = "Set a value, or use omit if this is intended"
 
@@ -239,24 +197,17 @@ def check_missing_values(spec: Mapping, args: Mapping) -> list[str]:
 
     :raises ApiError: if null would grant access, a deletion depends on a missing value, or a rule has no fields.
     """
-    table = next(
-        (table for name, table in WIDENING_OPTIONS.items() if getattr(_argspec, name) is spec), {}
-    )
+    table = next((table for name, table in WIDENING_OPTIONS.items() if getattr(_argspec, name) is spec), {})
     return list(_check(table, _with_defaults(args), is_deletion(spec, args)))
 
 
 def filter_warnings(options: Mapping, filters: Iterable[str]) -> list[str]:
     """Return a warning for each of the given filters of a lookup or an inventory source that has no value."""
     missing = [name for name in sorted(filters) if _is_missing(options.get(name))]
-    return [
-        f"blixard: {name} has no value, so the result is not filtered by this option"
-        for name in missing
-    ]
+    return [f"blixard: {name} has no value, so the result is not filtered by this option" for name in missing]
 
 
-def check_connection(
-    args: Mapping, environment: Mapping, falls_back: Callable[[str], bool], deletes: bool
-) -> list[str]:
+def check_connection(args: Mapping, environment: Mapping, falls_back: Callable[[str], bool], deletes: bool) -> list[str]:
     """Return a warning for each connection option without a value that selects another cluster or identity.
 
     :param environment: the task's `environment`, whose variables stand in for omitted options.
@@ -273,22 +224,14 @@ def check_connection(
             if deletes and option != "ca_file":
                 message = f"has no value, and a task that deletes data does not fall back to {variable}. {_REMEDY}"
                 raise ApiError("invalid_argument", message, field=field)
-            warnings.append(
-                f"{field}: has no value, so the task uses {variable} from the environment. {_REMEDY}"
-            )
+            warnings.append(f"{field}: has no value, so the task uses {variable} from the environment. {_REMEDY}")
         elif option == "endpoint":
-            warnings.append(
-                f"{field}: has no value, so the task uses {_argspec.DEFAULT_ENDPOINT}. {_REMEDY}"
-            )
+            warnings.append(f"{field}: has no value, so the task uses {_argspec.DEFAULT_ENDPOINT}. {_REMEDY}")
     return warnings
 
 
 def _check(
-    table: Mapping[str, Widening],
-    args: Mapping,
-    deletes: bool,
-    parent_path: str = "",
-    parent_field: str = "",
+    table: Mapping[str, Widening], args: Mapping, deletes: bool, parent_path: str = "", parent_field: str = ""
 ) -> Iterator[str]:
     is_absent = state_of(args) == "absent"
     for name, value in args.items():
@@ -304,9 +247,7 @@ def _check(
             yield f"{field}: {message}"
         for child_field, child in _children(field, value):
             if path in RULE_LISTS and set(child) <= {"description"}:
-                message = (
-                    "an empty rule would allow everything. Write protocol: any if this is intended"
-                )
+                message = "an empty rule would allow everything. Write protocol: any if this is intended"
                 raise ApiError("invalid_argument", message, field=child_field)
             if path in RULE_LISTS and is_returned_rule(child):
                 child = {key: item for key, item in child.items() if item != ""}
@@ -315,11 +256,7 @@ def _check(
 
 def _children(field: str, value: Any) -> list[tuple[str, Mapping]]:
     if isinstance(value, (list, tuple)):
-        return [
-            (f"{field}[{index}]", item)
-            for index, item in enumerate(value)
-            if isinstance(item, Mapping)
-        ]
+        return [(f"{field}[{index}]", item) for index, item in enumerate(value) if isinstance(item, Mapping)]
     return [(field, value)] if isinstance(value, Mapping) else []
 
 
@@ -334,10 +271,7 @@ def _with_defaults(args: Mapping) -> Mapping:
         if state_of(defaults) == "absent" and "state" in vm and _is_missing(vm["state"]):
             message = f"has no value for {vm.get('name')}, which the default state would delete. {_REMEDY}"
             raise ApiError("invalid_argument", message, field="vms.state")
-        return {
-            **vm,
-            **{name: value for name, value in usable.items() if _is_missing(vm.get(name))},
-        }
+        return {**vm, **{name: value for name, value in usable.items() if _is_missing(vm.get(name))}}
 
     return dict(args, vms=[inherit(vm) if isinstance(vm, Mapping) else vm for vm in vms])
 
