@@ -23,7 +23,7 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.syntax import validate
 from blixard.model.tenant import stored
-from blixard.model.vm import DesiredState, DiskSpec, SnapshotState, VmSpec
+from blixard.model.vm import DiskSpec, SnapshotState, VmSpec
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.machine_layout import restored_layout
@@ -151,7 +151,6 @@ def plan_vm_adoption(state: ClusterState, adoption: Adoption) -> AdoptionPlan:
         settings,
         spec=spec,
         given=given,
-        state=DesiredState.STOPPED,
         on_node=adoption.node,
         tenant=tenant,
         has_saved_spec=True,

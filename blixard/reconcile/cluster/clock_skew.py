@@ -13,9 +13,9 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS
-from blixard.model.replicated.commands import CLOCKS_LEVEL
 from blixard.model.syntax.durations import roughly
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import is_too_old_to_serve
 
 TOLERANCE_MS = CLOCKS_DIFFER_MS
 """How far two clocks may differ and both count as right."""
@@ -182,16 +182,10 @@ class Clocks:
         times = self.acceptable_times_ms()
         return max(known_ms, int(age) - min(max(times) - min(times), SPREAD_MAX_MS))
 
-    def command_ages(
-        self, state: ClusterState, level: int
-    ) -> tuple[int | UnsetType, int | UnsetType]:
-        """Return the fields `age_ms` and `seen_age_ms` for a command that was decided on `state`.
-
-        :param level: the command's feature level (the version of the command format). Commands of
-            older levels have neither field.
-        """
-        if level < CLOCKS_LEVEL:
-            return UNSET, UNSET
+    def command_ages(self, state: ClusterState) -> tuple[int | UnsetType, int | UnsetType]:
+        """Return `age_ms` and `seen_age_ms` for a command that was decided on `state`."""
+        if is_too_old_to_serve(state) and state.cluster_id:
+            return UNSET, UNSET  # The oldest release could not read these fields.
         return self.age_ms(state.age_ms), state.age_ms
 
     def _view(self) -> _View:

@@ -36,6 +36,7 @@ from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.syntax import validate
 from blixard.model.trash import TrashKind, TrashState
+from blixard.model.vm import DesiredState
 from blixard.model.volume import VolumeRecord
 from blixard.reconcile.deletion.entries import Entry
 from blixard.reconcile.unused.finder import UnrecordedData
@@ -240,6 +241,7 @@ async def _plan(
             spec=request.spec,
             given=given_fields(request.spec, request.update_mask),
             user_data=node_ctx.secrets.fingerprint(request.spec.user_data),
+            state=DesiredState.STOPPED,
             tenant=tenant,
         ),
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import shutil
 from pathlib import Path
+from unittest.mock import AsyncMock
 from uuid import uuid4
 
 import pytest
@@ -14,6 +15,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.trash import TrashEntry
 from blixard.reconcile.deletion import guest_data, upkeep
 from blixard.reconcile.deletion.rules import Cause
+from blixard.replication.store import ReplicaStore
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.clusters.stray_data import only_entry, stray_replica, surviving, trash_of
 
@@ -49,8 +51,9 @@ async def trashed_replica(cluster: OperatedCluster) -> tuple[Path, TrashEntry]:
 
 @pytest.mark.parametrize("is_restored", [False, True])
 async def test_replica_becomes_a_vm_with_its_last_changes(
-    cluster: OperatedCluster, is_restored: bool
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch, is_restored: bool
 ) -> None:
+    monkeypatch.setattr(ReplicaStore, "scrub", AsyncMock(return_value=0))  # A scrub would merge.
     replica, entry = await trashed_replica(cluster)
     assert any(Path(*entry.paths).glob("delta-*"))
     assert entry.state == "trashed" and entry.id in await cluster.run("unused list")

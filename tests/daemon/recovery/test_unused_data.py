@@ -391,7 +391,9 @@ async def test_deleted_vm_and_its_old_disk_are_adopted(cluster: OperatedCluster)
     data = await cluster.add_vm("db", "--tenant red --image tiny:1")
     await cluster.run("vm stop db --force")
     (cluster.root / "newer.img").write_bytes(b"y" * 65536)
-    await cluster.run(f"image import {cluster.root}/newer.img --name newer --version 1 --tenant red")
+    await cluster.run(
+        f"image import {cluster.root}/newer.img --name newer --version 1 --tenant red"
+    )
     await cluster.run("vm rebuild db --image newer:1")
     await cluster.until(lambda: any(disk.paths for disk in cluster.state.old_disks.values()))
     (key,), uuid = cluster.state.old_disks, cluster.vm("db").uuid

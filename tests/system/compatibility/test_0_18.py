@@ -16,6 +16,7 @@ from blixard.model.replicated import descriptions
 from blixard.model.vm import WaitCondition
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_members import run_recovery
+from tests.support.clusters.stray_data import listed_trash
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
 from tests.system.compatibility.cluster_0_13 import create_storage
@@ -39,8 +40,6 @@ PLAY = """
 - hosts: localhost
   gather_facts: false
   tasks:
-    - {name: Trash, blixard.core.blixard_trash_info: {}}
-    - {name: Purge, blixard.core.blixard_trash: {node: n1, id: "ENTRY", state: absent}}
     - {name: Lock, blixard.core.blixard_maintenance_lock: {owner: alice, state: released}}
     - {name: Tenant, blixard.core.blixard_tenant_info: {tenant: sales}}
     - {name: Health, blixard.core.blixard_node_health_info: {name: n1}}
@@ -65,15 +64,25 @@ def test_old_descriptions_are_read_completely(daemons: Daemons, release: Release
 
 
 @pytest.mark.slow
-def test_old_trash_lock_and_former_root_disk_are_usable(daemons: Daemons) -> None:
+@pytest.mark.parametrize("release", [V0_18, V0_19], ids=lambda release: release.version)
+def test_volume_in_an_old_trash_is_adopted(daemons: Daemons, release: Release) -> None:
+    daemon = start_on_release_data(daemons(), release)
+    with Client(daemon.endpoint) as client:
+        (entry,) = listed_trash(client)
+        volume = client.adopt_unused_data(entry.id).volume
+        assert volume and volume.name == "trashed" and not listed_trash(client)
+        assert has_old_data(Layout(daemon.data_dir).volume(volume.uuid))
+
+
+@pytest.mark.slow
+def test_old_lock_and_former_root_disk_are_usable(daemons: Daemons) -> None:
     daemon = start_on_release_data(daemons(), V0_18)
     before = json.loads((daemon.data_dir / "seen-0.18.json").read_text())
     assert all(before.values())
+    before.pop("trash", None)
     del before["old_disks"][0]["paths"]  # The log names the directory in which the release ran.
     with Client(daemon.endpoint) as client:
         assert list(differences(before, describe(client))) == []
-        restored = client.restore_from_trash(before["trash"][0]["id"]).entry
-        assert restored and has_old_data(Path(*restored.paths))
 
         with pytest.raises(BlixardError, match=LOCK_OWNER):
             client.acquire_maintenance_lock("bob")
@@ -126,14 +135,12 @@ def test_client_cli_and_collection_of_0_18_work(daemons: Daemons, tmp_path: Path
         run_workload_0_18(old_version, "fill", daemon.endpoint, str(daemon.data_dir))
         replies = json.loads(run_workload_0_18(old_version, "look", daemon.grpc_endpoint))
         assert list(differences(replies, describe(client))) == []
-    entry_id = replies["trash"][0]["id"]
     for args, expected in (
-        ("trash list", entry_id),
         ("tenant show sales", "transferred"),
         ("vm show addressed", "192.0.2.5"),
     ):
         command = ("-m", "blixard.cli", *args.split())
         assert expected in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
-    for changed in (2, 0):
-        recap = run_playbook(old_version, daemon, tmp_path, PLAY.replace("ENTRY", entry_id))
+    for changed in (1, 0):
+        recap = run_playbook(old_version, daemon, tmp_path, PLAY)
         assert f"changed={changed} unreachable=0 failed=0" in recap

@@ -222,7 +222,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file impor
     render_templates,
 )
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import filter_warnings
-from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import untagged
+from ansible_collections.blixard.core.plugins.plugin_utils._documents import untagged
 
 NODES_GROUP = "blixard"
 VMS_GROUP = "blixard_vms"
@@ -250,7 +250,6 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             seen = self._fetch_cached(params, refresh=not cache) if self.get_option("cache") else self._fetch(params)
         except ApiError as error:
             raise AnsibleParserError(f"blixard: {error}") from None
-        # Without nodes the VMs stay in `ungrouped`, as playbooks for earlier versions expect.
         group = inventory.add_group(VMS_GROUP) if seen["nodes"] else None
         for node in seen["nodes"]:
             self._add_node(node)
