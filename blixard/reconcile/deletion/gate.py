@@ -179,4 +179,4 @@ class DeletionGate:
 
 
 def _error(entry: TrashEntry) -> DeletionRefusedError:
-    return DeletionRefusedError(f"{describe_refusal(entry)} (trash entry {entry.id})")
+    return DeletionRefusedError(f"{describe_refusal(entry)} (unused data {entry.id})")

@@ -23,6 +23,8 @@ NEW_METHODS: frozenset[str] = frozenset()
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks"}),
+    r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
+    r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 

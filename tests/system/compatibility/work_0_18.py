@@ -1,6 +1,7 @@
 """A program written for the API of version 0.18.0.
 
-    work_0_18.py fill ENDPOINT DATA_DIR    a rebuilt VM; a volume in the trash; the maintenance lock
+    work_0_18.py fill ENDPOINT DATA_DIR    a rebuilt VM; the maintenance lock
+    work_0_18.py trash ENDPOINT DATA_DIR   a volume in the trash; only up to version 0.19.0
     work_0_18.py look ENDPOINT             print the resources as JSON
 
 Like work.py, it runs with the package that PYTHONPATH names. It needs the image of `work.py fill`
@@ -84,7 +85,6 @@ def fill(client: Client, data: Layout) -> None:
     """Create the resources on node n1."""
     rebuild_vm(client, data)
     transfer_vm(client)
-    trash_volume(client, data)
     client.set_network(NetworkSpec(name="lan", bridge="br0", vlan=30))
     nic = NicSpec(network="lan", static_addresses=("192.0.2.5/24",), gateways=("192.0.2.1",))
     _create_vm(client, "addressed", nics=(nic,))
@@ -94,7 +94,6 @@ def fill(client: Client, data: Layout) -> None:
 def describe(client: Client) -> dict[str, Any]:
     """Return the resources that the earlier workloads do not list."""
     replies = {
-        "trash": client.trash(),
         "old_disks": client.old_disks("rebuilt"),
         "lock": client.maintenance_lock().lock,
         "owned": client.tenant("sales").resources,
@@ -108,6 +107,8 @@ def main(command: str, endpoint: str, data_dir: str = "") -> None:
     with Client(endpoint) as client:
         if command == "fill":
             fill(client, Layout(Path(data_dir)))
+        elif command == "trash":
+            trash_volume(client, Layout(Path(data_dir)))
         else:
             json.dump(describe(client), sys.stdout, indent=1, sort_keys=True)
 

@@ -12,7 +12,7 @@ from ansible.module_utils.parsing.convert_bool import boolean
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
-DELETING_STATES = ("absent", "purged", "pruned", "reverted", "discarded")
+DELETING_STATES = ("absent", "purged", "pruned", "reverted", "trashed")
 _DELETING_FLAGS = ("purge", "replace", "data_lost", "host_is_off")
 _ENTRY_REMOVALS = ("remove_labels", "remove_ingress", "remove_egress", "remove_allowed_addresses")
 

@@ -121,7 +121,6 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_refuse("a new copy locks no backups", "lock_days"),
     },
     "OPERATION_INFO": _filters("id", "vm", "node"),
-    "ORPHANED_DISK": _TENANT,
     "POLICY_INFO": _filters("name"),
     "POOL": {
         **_refuse("a new pool is open to all tenants", "tenant"),
@@ -155,7 +154,10 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_refuse("a new token never expires", "ttl"),
     },
     "TOKEN_INFO": _filters("name"),
-    "UNUSED_DATA": _warn("the VM is connected to its former networks", "without_nics"),
+    "UNUSED_DATA": {
+        **_warn("the data keeps its former tenant", "tenant"),
+        **_warn("the VM is connected to its former networks", "without_nics"),
+    },
     "VM": _VM,
     "VM_ADOPT": {**_TENANT, **_SOURCE_NETWORKS},
     "VM_COPY": {**_OVERWRITES, **_warn("a new file gets the default permissions", "mode")},
