@@ -79,7 +79,7 @@ def test_the_remedies_resolve_the_loss_of_a_host(cluster: WebCluster) -> None:
     cluster.kill("n3")
     client.update_vm(VmSpec(name="replicated", disks=(DiskSpec(volume="late", size_mib=1),)))
     client.delete_vm("doomed", force=True)
-    with pytest.raises(BlixardError, match="blixard vm recover doomed --host-is-off"):
+    with pytest.raises(BlixardError, match=r"vm recover doomed' \(add --host-is-off"):
         client.wait_vm("doomed", [WaitCondition.ABSENT])
     for name in ("pooled", "replicated", "plain"):
         follow_remedy(cluster, "vm_unreachable", f"vm/{name}")

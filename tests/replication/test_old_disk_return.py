@@ -39,7 +39,7 @@ async def test_vm_returns_with_its_tpm_after_the_target_died_during_the_promotio
     hosts.commit(c.NoteSilence(node=target, silent=True))
     old = await restart_source(guest)
 
-    assert f"--old-disk {old.id} --host-is-off'" in return_advice(hosts.state, guest.vm)
+    assert f"--old-disk {old.id}' (add --host-is-off" in return_advice(hosts.state, guest.vm)
     hosts.commit(plan_return(hosts.state, guest.vm, old.id, host_is_off=True).body)
     await wait_running(guest)
     assert (guest.vm.node, guest.disks()) == ("n1", newest)

@@ -46,7 +46,7 @@ def test_the_advice_follows_the_loss_of_hosts(ui: Ui, cluster: WebCluster) -> No
     expect(page.get_by_text("Wait for n3 to return")).to_be_visible()
 
     navigate(page, "/")
-    expect(page.get_by_text("blixard vm recover pooled --host-is-off", exact=True)).to_be_visible()
+    expect(page.get_by_text("blixard vm recover pooled", exact=True)).to_be_visible()
     expect(page.get_by_text("Pool broken is unavailable on n1, n2")).to_be_visible()
     for problem in cluster.client.problems().problems:
         expect(page.get_by_role("link", name=f"View: {problem.summary}")).to_be_visible()

@@ -76,7 +76,7 @@ def test_a_dialog_starts_with_the_options_of_its_command(ui: Ui, cluster: WebClu
         "vm start sandbox",
         "vm restart web-1",
         "vm resume staging",
-        "vm stop web-1 --force",
+        "vm stop web-1",
         "vm migrate web-1 --to n2",
         "vm backup restore db-1 --name db-copy",
         "volume delete scratch",

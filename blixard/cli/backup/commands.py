@@ -267,9 +267,12 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
     The restore then uses exactly the backup that the user has confirmed.
     """
     arguments["new_name"] = arguments["new_name"] or arguments["name"]
+    options = {key: value for key, value in arguments.items() if key not in _NOT_IN_REQUEST}
+    arguments["disks"] = "the root disk" if arguments["keep_volumes"] else "all disks"
+    is_final = arguments["discard_disks"]
+    arguments["losses"] = ", and permanently delete the replaced data" if is_final else ""
     if arguments["backup"]:
         return
-    options = {key: value for key, value in arguments.items() if key not in _NOT_IN_REQUEST}
     options |= _label_options(
         arguments["label"], arguments["drop_label"], no_labels=arguments["no_labels"]
     )
@@ -279,7 +282,7 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
 
 @command(
     "vm backup restore",
-    prompt="Replace the disks of VM {new_name} with backup {backup} of {name}",
+    prompt="Replace {disks} of VM {new_name} with backup {backup} of {name}{losses}",
     prompt_if="replace",
     validate=lambda given: mapping(given["label"], "--label"),
     resolve_arguments=_resolve_backup,

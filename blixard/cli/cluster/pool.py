@@ -211,7 +211,18 @@ async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None
     session.show_result({}, f"{name} is deleted")
 
 
-@command("pool accept-empty", prompt="Give up the disks that the storage of pool {name} has held")
+async def _name_lost_disks(session: Session, arguments: dict[str, Any]) -> None:
+    name, node = arguments["name"], arguments["node"]
+    reply = await session.client.accept_empty_pool(name, node=node, dry_run=True)
+    owners = [*(f"VM {vm}" for vm in reply.vms), *(f"volume {each}" for each in reply.volumes)]
+    arguments["losses"] = f", and record the disks of {', '.join(owners)} as lost" * bool(owners)
+
+
+@command(
+    "pool accept-empty",
+    prompt="Accept the storage of pool {name} as empty{losses}",
+    resolve_arguments=_name_lost_disks,
+)
 async def accept_empty(
     session: Session,
     name: Name,
@@ -239,7 +250,7 @@ async def accept_empty(
         if names:
             lines.append(f"{label}: {', '.join(names)}")
     if reply.vms or reply.volumes:
-        lines.append("stop the guests that still run with 'blixard vm stop --force'")
+        lines.append("stop the guests that still run with 'blixard vm stop'")
         lines.append("'blixard status' shows how to get their data back")
     session.show_result(reply, _result(reply.pool, "\n".join(lines)))
 

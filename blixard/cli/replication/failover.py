@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
@@ -279,7 +279,19 @@ def _root_disk_note(disk: OldDisk) -> str:
     return f"root disk from {disk.image or 'no image'}" if has_other_image else "root disk"
 
 
-@command("vm old-disk delete", prompt="Permanently delete old disk {ids}")
+async def _name_old_disks(session: Session, arguments: dict[str, Any]) -> None:
+    owners = {
+        disk.id: f" of VM {disk.name}, from {format_time(disk.at_ms)}"
+        for disk in await session.client.old_disks()
+    }
+    arguments["disks"] = " and ".join(key + owners.get(key, "") for key in arguments["ids"])
+
+
+@command(
+    "vm old-disk delete",
+    prompt="Permanently delete old disk {disks}",
+    resolve_arguments=_name_old_disks,
+)
 async def delete(
     session: Session,
     ids: Annotated[

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
 from blixard.model.replicated.commands import ExpireOperation
 from blixard.model.syntax.durations import roughly
@@ -223,14 +224,14 @@ def wait_message(state: ClusterState, migration: OperationRecord) -> str:
             status = f"waiting for {node}, the only node that knows where the guest is"
         remedy = _lost_host_remedy(state, migration, node, name)
         return (
-            f"{status}: {unreachable}. Bring {node} back online. Only if its host is off and will "
-            f"not return, run: {remedy}"
+            f"{status}: {unreachable}. Bring {node} back online. If its host will not return, "
+            f"run {remedy}"
         )
     task = "resume the VM" if completing else "abort the migration"
     last = f" (last report: {migration.message})" if migration.message else ""
     return (
         f"waiting for {node} to {task}{last}: {migration.overdue}. Check libvirt and QEMU on "
-        f"{node}, or power the VM off: blixard vm stop {name} --force"
+        f"{node}, or run {advise(f'vm stop {name}', Confirmation.POWER_OFF)}"
     )
 
 
@@ -238,11 +239,11 @@ def _lost_host_remedy(state: ClusterState, migration: OperationRecord, node: str
     """Return the CLI command that ends a migration without `node` and loses the least data."""
     target_has_guest = migration.arrived is True and not unreachable_reason(state, migration.target)
     if target_has_guest and node == migration.source:
-        return f"blixard operation resolve {migration.id} --host-is-off"
+        return advise(f"operation resolve {migration.id}", Confirmation.HOST_IS_OFF)
     vm = state.vms.get(migration.vm)
     if vm is not None and failover_sources(state, vm):
-        return f"blixard vm recover {name} --host-is-off"
-    return f"blixard cluster remove {node} --data-lost (abandons the VMs of {node})"
+        return advise(f"vm recover {name}", Confirmation.HOST_IS_OFF)
+    return advise(f"cluster remove {node}", Confirmation.ABANDON_VMS)
 
 
 def _unreachable_reason(state: ClusterState, migration: OperationRecord) -> str:

@@ -10,9 +10,11 @@ from itertools import count
 
 from msgspec.structs import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.live_copy import LiveCopyKind
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec
+from blixard.scheduler.recovery.vm_steps import restore_steps
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.placement.cordons import cordon_message
@@ -20,6 +22,7 @@ from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.firmware_state import (
     FirmwareLoss,
 )
+from blixard.state.vm.lost_disks import lost_disks
 
 _NAME_LENGTH_MAX = 63
 
@@ -37,7 +40,7 @@ def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
             + _run([f"{restore} --name {copy_name(state, vm)}"])
             + f", and delete the damaged VM after you have saved {needed}"
         )
-    commands, note = [f"vm stop {vm.name} --force"], ""
+    commands, note = [f"vm stop {vm.name}"], ""
     if len(damaged) > len(vm.spec.disks):
         commands += _unprotected(state, vm, vm.spec.disks, f"{restore} --replace")
     else:
@@ -49,6 +52,28 @@ def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
     return f"if the VM has a backup, {cordon_wait(state, vm)}{_run(commands)}{note}"
 
 
+def lost_disks_advice(state: ClusterState, vm: VmRecord) -> str:
+    """Return how to restore the VM's lost disks, with the steps of ``restore-vms``."""
+    lost = lost_disks(vm)
+    steps = restore_steps(vm.spec, "" in lost, tuple(filter(None, lost)))
+    commands = [
+        f"vm backup restore-disk {vm.name} --disk {name} --to {name}" for name in steps.volumes
+    ]
+    if steps.replaces_vm:
+        option = " --keep-volumes" if steps.keeps_volumes else ""
+        commands.append(f"vm backup restore {vm.name} --replace{option}")
+    return f"if the VM has a backup, {cordon_wait(state, vm)}{_run(commands)}"
+
+
+def backup_advice(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
+    """Return the restore that ``blixard status`` advises for a VM without a replica."""
+    if host_is_off:
+        return f"if the VM has a backup, {lost_host_advice(state, vm)}"
+    if lost_disks(vm):
+        return lost_disks_advice(state, vm)
+    return damaged_disks_advice(state, vm) or "see 'blixard status' for a remedy"
+
+
 def cordon_wait(state: ClusterState, vm: VmRecord) -> str:
     """Return the words that precede a restore in place, which a cordoned node refuses, or ''."""
     return f"wait until node {vm.node} is uncordoned, then " if vm.node in state.cordons else ""
@@ -56,7 +81,7 @@ def cordon_wait(state: ClusterState, vm: VmRecord) -> str:
 
 def lost_host_advice(state: ClusterState, vm: VmRecord) -> str:
     """Return how to restore, on another node, a VM whose root disk is lost with its host."""
-    restore = f"vm backup restore {restore_arguments(vm)} --replace --host-is-off"
+    restore = f"vm backup restore {restore_arguments(vm)} --replace"
     # By default, the node that receives the request restores the VM, even if it is cordoned.
     reachable = sorted(node for node in state.nodes if not unreachable_since(state, node))
     usable = [node for node in reachable if not cordon_message(state, node, vm.name)]
@@ -70,14 +95,15 @@ def lost_host_advice(state: ClusterState, vm: VmRecord) -> str:
     }
     local = [disk for disk in vm.spec.disks if disk.volume not in shared]
     if not shared:
-        return wait + _run(_unprotected(state, vm, local, f"{restore} --start"))
+        restore += " --start"
+        return wait + _run(_unprotected(state, vm, local, restore), takeover=restore)
     commands = [
         f"{_attach_only(vm, local)} --no-wait",
         *_unprotected(state, vm, local, restore),
         _attach_only(vm, vm.spec.disks),
         f"vm start {vm.name}",
     ]
-    return f"{wait}{_run(commands)}. These steps keep the volumes on shared pools"
+    return f"{wait}{_run(commands, takeover=restore)}. These steps keep the volumes on shared pools"
 
 
 def restore_arguments(vm: VmRecord) -> str:
@@ -144,6 +170,10 @@ def _unprotected(
     ]
 
 
-def _run(commands: Sequence[str]) -> str:
-    *first, last = (f"'blixard {command}'" for command in commands)
+def _run(commands: Sequence[str], *, takeover: str = "") -> str:
+    """Join the commands. `takeover` is the one that takes the VM from a host that is off."""
+    *first, last = (
+        advise(command, Confirmation.HOST_IS_OFF if command == takeover else None)
+        for command in commands
+    )
     return f"run {', '.join(first)} and {last}" if first else f"run {last}"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import BeginMigration
 from blixard.model.replicated.records import VmRecord
@@ -38,7 +39,7 @@ def plan_migration_or_advise(state: ClusterState, request: MigrationRequest) -> 
     if not unreachable_reason(state, vm.node):
         fault += f": {fault_remedy(state, vm)}"
     elif _can_fail_over(state, vm):
-        fault += f": if that host is off, run 'blixard vm recover {vm.name} --host-is-off'"
+        fault += f": run {advise(f'vm recover {vm.name}', Confirmation.HOST_IS_OFF)}"
     raise BlixardError(Code.FAILED_PRECONDITION, fault, field="vm_name")
 
 
@@ -65,7 +66,8 @@ def fault_remedy(state: ClusterState, vm: VmRecord) -> str:
     if vm.recovering or health_of(state, vm.node).hypervisor or faults.lacks_local_pool(state, vm):
         return repair
     if faults.pool_fault(state, vm) and _can_fail_over(state, vm):
-        return f"{repair}, or run 'blixard vm stop {vm.name} --force' and migrate the stopped VM"
+        stop = advise(f"vm stop {vm.name}", Confirmation.POWER_OFF)
+        return f"{repair}, or run {stop} and migrate the stopped VM"
     return repair
 
 
@@ -76,9 +78,10 @@ def _repair(state: ClusterState, vm: VmRecord) -> str:
     if remedies:
         return " and ".join(remedies)
     if faults.has_disk_error(state, vm):
-        is_stopping = vm.state is VmState.STOPPING
-        command = f"stop {vm.name} --force" if is_stopping else f"resume {vm.name}"
-        return f"free space, or repair the disk and run 'blixard vm {command}'"
+        command = advise(f"vm resume {vm.name}")
+        if vm.state is VmState.STOPPING:
+            command = advise(f"vm stop {vm.name}", Confirmation.POWER_OFF)
+        return f"free space, or repair the disk and run {command}"
     return f"remove the cause and run 'blixard vm start {vm.name}'"
 
 

@@ -129,9 +129,13 @@ def disk_steps(vm: Vm) -> DiskSteps | None:
     status = vm.status
     if not (status.root_disk_lost or status.lost_volumes):
         return None
-    has_survivors = not status.root_disk_lost or len(status.lost_volumes) < len(vm.spec.disks)
-    volumes = status.lost_volumes if has_survivors else ()
-    return DiskSteps(volumes, status.root_disk_lost, has_survivors)
+    return restore_steps(vm.spec, status.root_disk_lost, status.lost_volumes)
+
+
+def restore_steps(spec: VmSpec, is_root_lost: bool, lost_volumes: tuple[str, ...]) -> DiskSteps:
+    """Return the steps for the given losses. ``blixard status`` advises the same steps."""
+    has_survivors = not is_root_lost or len(lost_volumes) < len(spec.disks)
+    return DiskSteps(lost_volumes if has_survivors else (), is_root_lost, has_survivors)
 
 
 def needs_base_image(vm: Vm, pools: Iterable[Pool]) -> bool:

@@ -14,7 +14,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import RecoverVm, VmRecovery
-from blixard.scheduler.backup.restore_advice import restore_arguments
+from blixard.scheduler.backup.restore_advice import backup_advice
 from blixard.scheduler.migration.networks import check_networks, conflicting_addresses
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement.filters import Objection
@@ -156,11 +156,8 @@ def _candidate_replicas(
         )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
     if not complete:
-        flag = " --host-is-off" if host_is_off else ""
-        why = (
-            f"VM {vm.name} has no complete replica on another node. If the VM has a backup, "
-            f"restore it: blixard vm backup restore {restore_arguments(vm)} --replace{flag}"
-        )
+        advice = backup_advice(state, vm, host_is_off=host_is_off)
+        why = f"VM {vm.name} has no complete replica on another node: {advice}"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     if matching := [replica for replica in complete if node in {"", replica.node}]:
         return matching

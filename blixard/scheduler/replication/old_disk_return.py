@@ -8,6 +8,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.recovery_point import PointKind, best_point, describe_point
 from blixard.model.replicated.records import VmRecord
@@ -243,9 +244,13 @@ def return_advice(
         body, _ = plan_return(state, vm, best.id, host_is_off=host_is_off, force=True)
     except BlixardError:
         return ""
-    flags = (" --host-is-off" if host_is_off else "") + (" --force" if body.forced else "")
+    command = advise(
+        f"vm recover {vm.name} --old-disk {best.id}",
+        Confirmation.HOST_IS_OFF if host_is_off else None,
+        Confirmation.OVERRIDE if body.forced else None,
+    )
     target = describe_point(best) + (f" ({rollback})" if rollback else "")
     return (
-        f"run 'blixard vm recover {vm.name} --old-disk {best.id}{flags}' to return to "
+        f"run {command} to return to "
         f"{target}, unless 'blixard vm recovery-points {vm.name}' shows a better backup"
     )

@@ -22,6 +22,7 @@ from blixard.scheduler.backup import networks, restores
 from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.pools import choose_pools, require_no_empty_pool
+from blixard.scheduler.backup.restore_advice import lost_host_advice
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
@@ -375,7 +376,4 @@ def _dead_host_hint(state: ClusterState, vm: VmRecord) -> str:
     """Return a hint on how to restore a VM whose node is unreachable; '' if it is reachable."""
     if not (outage := unreachable_reason(state, vm.node)):
         return ""
-    return (
-        f" ({outage}; if its host is off, 'blixard vm backup restore {vm.name} --replace "
-        "--host-is-off' restores the VM with its identity on another node)"
-    )
+    return f". To restore the VM on another node, because {outage}, {lost_host_advice(state, vm)}"

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.recovery_point import PointKind, best_point
 from blixard.model.replicated.records import VmRecord
-from blixard.scheduler.backup.restore_advice import cordon_wait
+from blixard.scheduler.backup.restore_advice import lost_disks_advice
 from blixard.scheduler.replication.old_disk_return import return_advice
 from blixard.services.problems import vm_remedies
 from blixard.services.problems.facts import Facts
@@ -65,11 +65,12 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)
     if advice := return_advice(facts.state, vm):
-        alternative = "" if vm.has_copy else f". Alternatively, {_restore_advice(facts, vm)}"
-        return facts.privileged(advice + alternative)
+        if not vm.has_copy:
+            advice += f". Alternatively, {lost_disks_advice(facts.state, vm)}"
+        return facts.privileged(advice)
     if vm.has_copy:
         return vm_remedies.for_damaged_disk(facts, vm)
-    remedy = _restore_advice(facts, vm)
+    remedy = lost_disks_advice(facts.state, vm)
     if last_resort := vm_remedies.last_resort(facts, vm):
         return remedy + last_resort
     if best is not None and _has_lost_disks(facts, vm, best.id):
@@ -85,20 +86,6 @@ def _has_lost_disks(facts: Facts, vm: VmRecord, old_disk: str) -> bool:
     """Return whether an old disk has a copy of any disk that the VM has lost."""
     kept = disk_pools(facts.state, facts.state.old_disks[old_disk])
     return any(name in kept for name in lost_disks(vm))
-
-
-def _restore_advice(facts: Facts, vm: VmRecord) -> str:
-    lost, restore = lost_disks(vm), f"blixard vm backup restore {vm.name} --replace"
-    commands = [restore]
-    if len(lost) <= len(vm.spec.disks):
-        commands = [
-            f"blixard vm backup restore-disk {vm.name} --disk {name} --to {name}"
-            if name
-            else f"{restore} --keep-volumes"
-            for name in reversed(lost)
-        ]
-    quoted = " and ".join(f"'{line}'" for line in commands)
-    return f"if the VM has a backup, {cordon_wait(facts.state, vm)}run {quoted}"
 
 
 def unavailable_images(facts: Facts, vm: VmRecord) -> list[str]:

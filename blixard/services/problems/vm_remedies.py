@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
@@ -41,11 +42,11 @@ def for_lost_host(facts: Facts, vm: VmRecord) -> str:
     if vm.moving:
         remedy += f", or end the migration: see 'blixard operation show {vm.moving}'"
     elif advice := return_advice(facts.state, vm):
-        remedy += f". Only if the host is powered off, {advice}"
+        remedy += f". Otherwise, {advice}"
     elif advice := return_after_cancellation(facts.state, vm):
-        remedy += f". {advice} --host-is-off, but only if the host is powered off"
+        remedy += f". {advice} (add {Confirmation.HOST_IS_OFF.value})"
     elif command := _recover_command(facts, vm, host_is_off=True):
-        remedy += f". Only if the host is powered off, run '{command}'"
+        remedy += f". Otherwise, run {command}"
         if not vm.location.is_shared:
             remedy += ", which loses the writes since the last replication"
     elif vm.location.is_shared or (vm.has_copy and not vm.deleting):
@@ -71,7 +72,7 @@ def for_damaged_disk(facts: Facts, vm: VmRecord) -> str:
     if advice:
         return facts.privileged(advice)
     if command := _recover_command(facts, vm, host_is_off=False):
-        return facts.privileged(f"fail over to the replica with '{command}'")
+        return facts.privileged(f"fail over to the replica with {command}")
     if restore:
         return restore + last_resort(facts, vm)
     # A restore would discard the replica, which is usually newer than the backups.
@@ -110,7 +111,7 @@ def _for_lost_firmware(facts: Facts, vm: VmRecord) -> str:
         )
     remedy = "To keep the disks as they are, use vm backup restore-firmware with a backup ID"
     if command := _recover_command(facts, vm, host_is_off=False):
-        failover = f" with '{command}', which also replaces the disks"
+        failover = f" with {command}, which also replaces the disks"
     else:
         failover = _failover_obstacle(facts, vm, host_is_off=False)
     return f"{facts.privileged(f'fail over to the replica{failover}')}. {remedy}"
@@ -170,10 +171,14 @@ def for_detached_volume(facts: Facts, vm: VmRecord, volume: VolumeRecord) -> str
 
 
 def _recover_command(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> str:
-    command = f"blixard vm recover {vm.name}" + (" --host-is-off" if host_is_off else "")
-    if (refusal := _failover_refusal(facts, vm, host_is_off=host_is_off)) is None:
-        return command
-    return f"{command} --force" if refusal.reason == Reason.FORCE_REQUIRED else ""
+    refusal = _failover_refusal(facts, vm, host_is_off=host_is_off)
+    if refusal and refusal.reason != Reason.FORCE_REQUIRED:
+        return ""
+    return advise(
+        f"vm recover {vm.name}",
+        Confirmation.HOST_IS_OFF if host_is_off else None,
+        Confirmation.OVERRIDE if refusal else None,
+    )
 
 
 def _failover_obstacle(facts: Facts, vm: VmRecord, *, host_is_off: bool) -> str:

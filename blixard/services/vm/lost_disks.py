@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.records import VmRecord
@@ -61,15 +62,18 @@ def _require_possible_failover(state: ClusterState, vm: VmRecord) -> None:
     """Refuse ahead of the rule, whose refusal advises a failover that would not work yet."""
     if not (replicas := newest_replicas(state, vm)):
         return
-    node, command = replicas[0].node, f"blixard vm recover {vm.name}"
+    node, command = replicas[0].node, f"vm recover {vm.name}"
     if unreachable_reason(state, node):
-        advice = f", which is unreachable: run '{command}', once that node is back, or discard"
+        advice = (
+            f", which is unreachable: run {advise(command)}, once that node is back, or discard"
+        )
     else:
         try:
             plan_failover(state, vm, node="", host_is_off=False, force=False)
         except BlixardError as error:
             if error.reason == Reason.FORCE_REQUIRED:
-                advice = f": run '{command} --force' ({error.message}), or discard"
+                forced = advise(command, Confirmation.OVERRIDE)
+                advice = f". A failover is refused ({error.message}): run {forced}, or discard"
             else:
                 advice = f". A failover is not possible now ({error.message}): wait, or discard"
         else:

@@ -11,6 +11,7 @@ from pathlib import Path
 from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.hypervisor.host.console_boot import boot_inode
 from blixard.model import requests as r
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.replicated.records import VmRecord
@@ -192,9 +193,9 @@ class _Waiter:
             return
         if set(self._conditions) == {_W.DEFINED} and _is_met(record, _W.DEFINED):
             return
+        recover = advise(f"vm recover {record.name}", Confirmation.HOST_IS_OFF)
         advice = (
-            f". If the host is off, 'blixard vm recover {record.name} --host-is-off' lets another "
-            "node delete the VM"
+            f". To let another node delete the VM, run {recover}"
             if can_delete_elsewhere(self._node_ctx.state, record)
             else ""
         )

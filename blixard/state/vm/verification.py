@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode
 from blixard.model.replicated import commands as c
@@ -95,11 +96,9 @@ def corruption_remedy(vm: VmRecord, advice: str = "") -> str:
         else "restore the corrupt disks as 'blixard status' advises"
     )
     options = "--copies 0 --ha none" if vm.spec.ha is HaMode.RESTART else "--copies 0"
-    options += " --data-lost" if vm.has_copy else ""
-    return (
-        f"{replacement}, or accept the damage with 'blixard vm update {vm.name} {options}' and "
-        "then turn replication on again"
-    )
+    confirmation = Confirmation.DISCARD_REPLICAS if vm.has_copy else None
+    accept = advise(f"vm update {vm.name} {options}", confirmation)
+    return f"{replacement}, or accept the damage with {accept} and then turn replication on again"
 
 
 def describe_verification(vm: VmRecord, advice: str = "") -> str:

@@ -118,8 +118,9 @@ async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
     )
     detect_failure_quickly(monkeypatch)
     remedy = f"{restore} --host-is-off"
-    assert remedy in await pair.run("vm recover db --host-is-off", 1)
-    assert remedy in await pair.run("vm backup restore db --keep-identity", 1)
+    advice = f"{restore} --start' (add --host-is-off"
+    assert advice in await pair.run("vm recover db --host-is-off", 1)
+    assert advice in await pair.run("vm backup restore db --keep-identity", 1)
     assert "--host-is-off confirms that the host is off" in await pair.run(f"{restore} --yes", 1)
     assert "not on node1" in await pair.run(f"{remedy} --from node1 --yes", 1)
     assert "would be restored" in await pair.run(f"{remedy} --dry-run")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -64,7 +63,7 @@ async def remedy(pair: Pair, kind: ProblemKind) -> str:
 
 
 def first_command(text: str) -> str:
-    return re.findall(r"'blixard ([^']+)'", text)[0]
+    return " ".join(advised_commands(text)[0])
 
 
 async def lose_second(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -176,7 +175,9 @@ async def test_old_disk_is_the_only_copy_after_the_new_node_dies(
         return
     if decision == "advice":
         command = first_command(await remedy(pair, ProblemKind.VM_UNREACHABLE))
-        assert command in await pair.run("vm recover web1 --host-is-off --node node1", 1)
+        assert command == first_command(
+            await pair.run("vm recover web1 --host-is-off --node node1", 1)
+        )
         assert "may still be running" in await pair.run(command.replace("--host-is-off", ""), 1)
         await pair.run(command)
     else:

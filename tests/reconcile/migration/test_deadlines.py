@@ -35,6 +35,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.tables import vms as vm_table
 from tests.state.migration.test_operations import refused, step, told
 from tests.state.placement.test_cordons import cluster, ordered, record
+from tests.support.remedies import advised_commands
 
 S = OperationState
 PHASES = ("preparing", "ready", "sending", "switching", "arrived", "completing")
@@ -96,7 +97,7 @@ def test_a_stalled_migration_ends_or_names_the_node_it_waits_for(
         return
     assert not found.ended
     assert status_message(state).startswith(f"waiting for {vm.node} to ")
-    assert status_message(state).endswith("blixard vm stop a --force")
+    assert advised_commands(status_message(state)) == [["vm", "stop", "a", "--force"]]
     assert (abort_reason(found, vm), aborted_state(found, vm)) == (found.overdue, S.FAILED)
     assert after_deadline_check(state, FOREVER) is state, (
         "the leader marks a migration as overdue only once"
@@ -171,7 +172,7 @@ def test_migration_that_cannot_end_safely_reports_a_remedy(
     assert not migration(state).ended
     assert f"waiting for {node}" in status_message(state)
     assert operation_view(migration(state), state).waits_for == node
-    assert remedy in status_message(state)
+    assert advised_commands(status_message(state)) == [remedy.split()[1:]]
 
 
 def test_unreachable_source_is_irrelevant_once_the_target_has_the_permit() -> None:

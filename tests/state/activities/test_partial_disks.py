@@ -45,7 +45,7 @@ def test_a_refused_return_names_the_cancellation() -> None:
 def test_after_the_loss_of_the_new_host_the_advised_return_ends_the_copy() -> None:
     cluster = without_replica()
     cluster.lose_host()
-    assert "--old-disk old --host-is-off" in return_advice(cluster.state, cluster.vm())
+    assert "--old-disk old' (add --host-is-off" in return_advice(cluster.state, cluster.vm())
     cluster.commit(plan_return(cluster.state, cluster.vm(), "old", host_is_off=True).body)
     assert (cluster.vm().node, cluster.vm().live_copy) == ("n3", UNSET)
     assert [old.node for old in cluster.state.old_disks.values() if old.is_damaged] == ["n1"]

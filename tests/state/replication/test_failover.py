@@ -192,9 +192,8 @@ def test_newest_reachable_replica_is_chosen_by_default(state: ClusterState) -> N
         "an older replica is never implied"
     )
     assert failover_error(state, node="n1").endswith("choose from n3, n2")
-    assert failover_error(with_vm(state, standbys=(StandbyRecord(node="n2"),))).endswith(
-        "blixard vm backup restore web1 --replace --host-is-off"
-    )
+    without_replica = failover_error(with_vm(state, standbys=(StandbyRecord(node="n2"),)))
+    assert "'blixard vm backup restore web1 --replace --start' (add --host-is" in without_replica
 
 
 def test_replica_is_current_if_the_vm_has_been_stopped_since(state: ClusterState) -> None:

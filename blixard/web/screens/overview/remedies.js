@@ -56,7 +56,7 @@ const repairs = () => import("./repair-dialogs.js");
 
 /**
  * Each row has a regular expression for a whole command, in which @ stands for a name. `open` gets the captured groups.
- * No row presets --host-is-off, because the user must confirm that in the dialog.
+ * No advised command has an option such as --host-is-off, which the user must confirm in the dialog.
  * @type {[pattern: string, label: string, needs: Method, open: (...groups: string[]) => Promise<void>][]}
  */
 // biome-ignore format: a compact table
@@ -67,17 +67,17 @@ const TABLE = [
     async (name) => openDialog((await power()).RestartDialog, vm(name))],
   ["vm resume @", "Resume", "VmService/ResumeVm",
     async (name) => openDialog((await power()).ResumeDialog, vm(name))],
-  ["vm stop @( --force)?", "Stop", "VmService/StopVm",
-    async (name, force) => openDialog((await power()).StopDialog, { ...vm(name), force: Boolean(force) })],
+  ["vm stop @", "Stop", "VmService/StopVm",
+    async (name) => openDialog((await power()).StopDialog, vm(name))],
   ["vm migrate @(?: --to @)?", "Migrate", "VmService/MigrateVm",
     async (name, to) => openDialog((await import("../vm/dialogs.js")).MigrateDialog, { ...vm(name), to })],
-  ["vm recover @(?: --host-is-off| --force)*", "Fail over", "VmService/RecoverVm",
+  ["vm recover @", "Fail over", "VmService/RecoverVm",
     async (name) => openDialog((await import("../vm/dialogs.js")).FailoverDialog, vm(name))],
-  ["vm recover @ --old-disk @(?: --host-is-off| --force)*", "Return to old disk", "VmService/RecoverVm",
+  ["vm recover @ --old-disk @", "Return to old disk", "VmService/RecoverVm",
     async (_, id) => openDialog((await oldDisks()).ReturnDialog, await oldDisk(id))],
   ["vm old-disk delete @", "Delete old disk", "NodeService/DeleteOldDisk",
     async (id) => openDialog((await oldDisks()).DeleteOldDiskDialog, await oldDisk(id))],
-  ["vm backup restore @ --replace( --keep-volumes)?(?: --host-is-off)?( --start)?", "Restore", "VmService/RestoreVm",
+  ["vm backup restore @ --replace( --keep-volumes)?( --start)?", "Restore", "VmService/RestoreVm",
     async (name, keep, start) => openDialog((await restores()).RestoreDialog,
       { ...backup(name), initial: { replace: true, keepVolumes: Boolean(keep), start: Boolean(start) } })],
   ["vm backup restore @(?: @ --store @)? --name @", "Restore a copy", "VmService/RestoreVm",

@@ -14,8 +14,8 @@ export function previewState(name, state, force = false) {
 }
 
 /** The choice between a shutdown and a power-off, and the fields of the request for that choice. */
-function useShutdown(initialForce = false) {
-  const [force, setForce] = useState(initialForce);
+function useShutdown() {
+  const [force, setForce] = useState(false);
   const [seconds, setSeconds] = useState(/** @type {number | null} */ (null));
   const fields = html`
     <${Checkbox}
@@ -57,9 +57,9 @@ export function StartDialog({ vm: { name, node }, onClose }) {
   `;
 }
 
-/** @param {VmDialogProps & {force?: boolean}} props */
-export function StopDialog({ vm: { name }, force: initialForce, onClose }) {
-  const { fields, force, options } = useShutdown(initialForce);
+/** @param {VmDialogProps} props */
+export function StopDialog({ vm: { name }, onClose }) {
+  const { fields, force, options } = useShutdown();
   return html`
     <${ChangeDialog}
       kind="vm.stop"
