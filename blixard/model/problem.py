@@ -108,6 +108,7 @@ class ProblemKind(StrEnum):
     PLACEMENT_VIOLATED = "placement_violated"
     VM_DELETION_WAITING = "vm_deletion_waiting"
     VM_CHANGE_FAILED = "vm_change_failed"
+    VOLUME_MOVE_FAILED = "volume_move_failed"
     VM_RESTART_REQUIRED = "vm_restart_required"
     BACKUP_KEY_UNUSABLE = "backup_key_unusable"
     BACKUP_STORE_UNAVAILABLE = "backup_store_unavailable"

@@ -257,6 +257,7 @@ def _prepare(
     if not state.is_rehearsal:
         state = begin_catch_up(state, state.backup_position)
     state = with_gap(state, state.backup_position, incarnation)
+    state = force_new_cluster.with_others_unreachable(state, settings.node.name, now_ms)
     return PreparedRecovery(
         data_dir=Path(settings.node.data_dir),
         audit_log=audit_log,

@@ -118,11 +118,13 @@ class CatchUpLoop:
         await self._scan_pools(only_shared=True)
         undecided = await self._settle(findings)
         await self._scan_pools()
+        state, is_new = ports.state(), all(each.ref.kind is not DataKind.NODE for each in findings)
+        # In a paused recovery, `restore-vms` starts the VMs, once it has restored their disks.
+        is_paused = state.restore_pause is not None and needs_scan(state, ports.node)
+        if is_new and not is_paused and state.vms_by_node.get(ports.node):
+            await self._on_reinstalled()
         if not needs_scan(ports.state(), ports.node):
             # After a mere join, the state already has the desired power and the replicas.
-            is_new = not any(finding.ref.kind is DataKind.NODE for finding in findings)
-            if is_new and ports.state().vms_by_node.get(ports.node):
-                await self._on_reinstalled()
             await self._commit(FinishScan(undecided=undecided))
             return
         refs = {data.ref for data in undecided}

@@ -28,6 +28,27 @@ async def with_probed_reachability(
     return tuple(await asyncio.gather(*map(probe, members)))
 
 
+async def membership_refusal(node_ctx: NodeContext) -> str:
+    """Return why another voter refuses this node, or ''.
+
+    A node that was removed or replaced while it was off never gets the log entry that says so.
+    """
+
+    async def ask(node: str) -> str:
+        try:
+            async with asyncio.timeout(PROBE_TIMEOUT_SECONDS):
+                await node_ctx.call_peer(node, HealthCheckRequest())
+        except TimeoutError:
+            pass
+        except BlixardError as error:
+            if error.code is Code.PERMISSION_DENIED:
+                return f"node {node} refuses this node: {error.message}"
+        return ""
+
+    others = sorted({voter.name for voter in node_ctx.state.voters()} - {node_ctx.node})
+    return next(filter(None, await asyncio.gather(*map(ask, others))), "")
+
+
 async def is_reachable(node_ctx: NodeContext, node: str) -> bool:
     """Return whether another node answers a call now."""
     try:

@@ -24,6 +24,7 @@ class Facts:
 
     :param state: the replicated state, as the caller's tenants see it.
     :param node: the node that gathered the facts.
+    :param membership_refusal: why a voter refuses `node`, which then has no quorum.
     :param members: the leader's view of the members, or without quorum the view of `node`.
     :param observations: the newest observations of each node that has reported any.
     :param time_zones: the time zones of the backup schedules, by name.
@@ -33,6 +34,7 @@ class Facts:
     node: str
     now_ms: int
     has_quorum: bool = True
+    membership_refusal: str = ""
     uses_etcd: bool = False
     ca_sha256: str = ""
     members: tuple[Member, ...] = ()

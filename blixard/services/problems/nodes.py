@@ -89,8 +89,9 @@ def not_joined(facts: Facts) -> Iterator[Problem]:
             Severity.WARNING,
             summary=f"node {name} has not joined again since the cluster was recovered",
             detail=f"the node has the VMs {join_names(vms)}" if vms else "",
-            remedy=f"join the host again under the name {name}, with blixardd --rejoin. If the "
-            "host is lost, recover its VMs and remove the node: see docs/operations/recovery.md",
+            remedy=f"join the host again under the name {name}, with the command cluster join and "
+            "a new token. Use blixardd --rejoin only if the host has lost nothing but its Raft "
+            "log. If the host is lost, recover its VMs: see docs/operations/recovery.md",
         )
 
 

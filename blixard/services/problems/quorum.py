@@ -23,7 +23,15 @@ def no_quorum(facts: Facts) -> Iterator[Problem]:
         f"the node reaches {len(topology.reachable)} of {len(topology.voters)} voters, and a "
         f"quorum needs {topology.needed}"
     )
-    if facts.uses_etcd:
+    summary = f"node {facts.node} has no leader, and accepts no changes"
+    if facts.membership_refusal:
+        summary = f"node {facts.node} was replaced or removed, and is no longer a member"
+        detail = facts.membership_refusal
+        remedy = (
+            "start no VM here, because the VMs may run elsewhere. Power this host off, or join it "
+            "again: see docs/operations/recovery.md"
+        )
+    elif facts.uses_etcd:
         detail = "etcd does not answer, or no voter is running"
         remedy = "check etcd with 'etcdctl endpoint health --cluster': see docs/operations/etcd.md"
     elif len(topology.reachable) >= topology.needed:
@@ -41,7 +49,7 @@ def no_quorum(facts: Facts) -> Iterator[Problem]:
         kind=ProblemKind.NO_QUORUM,
         subject="cluster",
         severity=Severity.CRITICAL,
-        summary=f"node {facts.node} has no leader, and accepts no changes",
+        summary=summary,
         detail=detail,
         remedy=facts.privileged(remedy),
     )

@@ -22,7 +22,11 @@ from blixard.schema.methods import BY_KEY
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.cluster.members import require_membership
-from blixard.services.cluster.reachability import is_reachable, with_probed_reachability
+from blixard.services.cluster.reachability import (
+    is_reachable,
+    membership_refusal,
+    with_probed_reachability,
+)
 from blixard.services.cluster.service import leader_name
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.observations import Observer
@@ -110,14 +114,15 @@ class ProblemService:
         return problems, frozenset(facts.state.members).difference(complete)
 
     async def _gather_facts(self, node_ctx: NodeContext) -> Facts:
-        (has_quorum, members), observations = await asyncio.gather(
-            _examine_quorum(node_ctx), self._gather_observations(node_ctx)
+        (has_quorum, members), observations, refusal = await asyncio.gather(
+            _examine_quorum(node_ctx), self._gather_observations(node_ctx), _refusal(node_ctx)
         )
         return Facts(
             state=node_ctx.state,
             node=node_ctx.node,
             now_ms=node_ctx.now_ms(),
             has_quorum=has_quorum,
+            membership_refusal=refusal,
             uses_etcd=node_ctx.cluster_ports.uses_etcd,
             ca_sha256=node_ctx.ca_sha256,
             members=members,
@@ -152,6 +157,10 @@ def _lasting_part(observed: r.NodeObservations) -> r.NodeObservations:
         slow_flush_ms=0,
         vxlan_lost_mtus={},
     )
+
+
+async def _refusal(node_ctx: NodeContext) -> str:
+    return "" if leader_name(node_ctx) else await membership_refusal(node_ctx)
 
 
 async def _examine_quorum(node_ctx: NodeContext) -> tuple[bool, tuple[Member, ...]]:

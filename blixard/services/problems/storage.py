@@ -23,7 +23,7 @@ from blixard.state.replication.last_copies import disks_at_risk_reason, is_neede
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
 from blixard.state.replication.split_brains import TWO_WRITERS
-from blixard.state.vm import empty_pools
+from blixard.state.vm import empty_pools, volume_moves
 
 FREE_SPACE_MIN = 0.1
 
@@ -249,3 +249,28 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
             f"instead, recover the VM with --old-disk {disk.id}"
         )
     return remedy
+
+
+def failed_volume_moves(facts: Facts) -> Iterator[Problem]:
+    """Report the detached volumes that have failed to move to another node or pool."""
+    for name, volume in facts.state.volumes.items():
+        if volume.deleting or name in facts.state.vms_by_volume:
+            continue
+        if (move := volume_moves.pending_move(facts.state, volume)) and move.error:
+            detail = volume_moves.describe(volume)
+            remedy = f"remove the cause, or cancel the move by moving the volume to {volume.node}"
+        elif disks.move_error(disk := disks.volume_disk(volume)):
+            detail = disks.describe_move(disk)
+            remedy = "remove the cause and repeat the change, or restore the previous pool"
+        else:
+            continue
+        yield Problem(
+            kind=ProblemKind.VOLUME_MOVE_FAILED,
+            subject=f"volume/{name}",
+            severity=Severity.WARNING,
+            summary=f"volume {name} has failed to move",
+            detail=detail,
+            remedy=remedy,
+            node=volume.node,
+            tenant=volume.owner,
+        )

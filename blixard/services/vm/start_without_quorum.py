@@ -12,6 +12,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.services.audit.service import record_start_without_quorum
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
+from blixard.services.cluster.reachability import membership_refusal
 from blixard.services.views import records as views
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action
@@ -37,10 +38,18 @@ async def start_vm_alone(ctx: CallContext, request: r.StartVmAloneRequest) -> r.
             field="name",
             reason=Reason.GUEST_FENCED,
         )
-    if await _has_quorum(node_ctx):
+    has_quorum, refusal = await asyncio.gather(_has_quorum(node_ctx), membership_refusal(node_ctx))
+    if has_quorum:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the cluster has quorum: start {vm.name} normally",
+            field="name",
+        )
+    if refusal:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"node {node_ctx.node} was replaced or removed, so VM {vm.name} may run elsewhere "
+            f"({refusal})",
             field="name",
         )
     record_start_without_quorum(node_ctx, ctx.call, vm)

@@ -37,6 +37,16 @@ def with_single_member(state: ClusterState, name: str, member_id: int) -> Cluste
     )
 
 
+def with_others_unreachable(state: ClusterState, name: str, now_ms: int) -> ClusterState:
+    """Mark all nodes but `name` as unreachable, so that their last reports are not believed."""
+    marked = {
+        node.name: replace(node, silent_since_ms=node.silent_since_ms or now_ms)
+        for node in state.nodes.values()
+        if node.name != name
+    }
+    return replace(state, nodes=state.nodes.update(marked))
+
+
 def revoke_all_tokens(state: ClusterState) -> ClusterState:
     """Return the state with all API tokens revoked.
 

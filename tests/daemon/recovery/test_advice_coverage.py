@@ -52,6 +52,7 @@ WITHOUT_COMMANDS = {
     "replica_damaged",
     "vm_change_failed",
     "vm_image_unavailable",
+    "volume_move_failed",
 }
 
 

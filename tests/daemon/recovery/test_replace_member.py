@@ -10,10 +10,13 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from blixard.daemon.cluster.force_new_cluster import prepare_from_log
+from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.joining.rejoin import rejoin
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
+from blixard.model.vm import VmState
 from blixard.state.liveness import unreachable_since
 from blixard.state.vm.lost_disks import lost_disks
 from tests.collection.modules.conftest import result_of
@@ -239,3 +242,52 @@ async def test_removed_host_is_scanned_when_it_joins_again(
     assert not trio["node3"].guest_devices()
     unused = await trio.client.unused_data(node="node3")
     assert {data.name for data in unused.entries} == {"db", "rep"}
+
+
+async def test_former_system_disk_knows_that_it_was_replaced(trio: OperatedCluster) -> None:
+    await trio.add_vm("db", node="node3")
+    host, former = trio["node3"], trio.root / "former"
+    await trio.lose("node3")
+    shutil.copytree(host.data_dir, former, symlinks=True)
+    await reinstall_and_replace(trio)
+    await host.power_off()
+    shutil.rmtree(host.data_dir)
+    former.rename(host.data_dir)
+    await host.start()
+
+    status = await trio.run("status", node="node3", code=None)
+    assert "node3 was replaced or removed" in status and "wait for the election" not in status
+    refusal = await trio.run("vm start db --alone", node="node3", code=1)
+    assert "node3 was replaced or removed" in refusal and not host.guest_devices()
+
+
+async def test_vms_of_a_reinstalled_host_start_after_a_recovery(trio: OperatedCluster) -> None:
+    disk = await add_pooled_vm(trio, "db")
+    await trio["node1"].stop()
+    for name in ("node2", "node3"):
+        await trio[name].power_off()
+    recovery = await asyncio.to_thread(prepare_from_log, trio["node1"].load_settings(), unix_ms())
+    await asyncio.to_thread(recovery.replace_log, unix_ms())
+    await trio["node1"].start()
+
+    assert (await trio.client.vm("db")).status.state is VmState.UNKNOWN
+    await trio.problem("node_unreachable", "node/node3", "cluster join")
+    await trio["node3"].reinstall()
+    await trio.join("node3", MemberRole.LEARNER)
+    await trio.until(lambda: trio["node3"].guest_devices().keys() == {trio.vm("db").uuid})
+    assert read_text(disk) == "db 0"
+
+
+async def test_prompts_name_what_is_lost(trio: OperatedCluster) -> None:
+    disk = await add_pooled_vm(trio, "db")
+    await trio.run("vm backup create db")
+    await trio.run("vm stop db")
+    restore = ("vm", "backup", "restore", "db", "--replace")
+    assert "permanently delete" in (await trio.command(*restore, "--discard-disks")).stderr
+    await trio.run(" ".join(restore))
+    (key,) = trio.state.old_disks
+    assert f"{key} of VM db" in (await trio.command("vm", "old-disk", "delete", key)).stderr
+    shutil.rmtree(disk.parents[2])
+    await trio.problem("pool_empty", "pool/fast")
+    prompt = await trio.command("pool", "accept-empty", "fast", "--node", "node3")
+    assert "the disks of VM db as lost" in prompt.stderr

@@ -27,6 +27,7 @@ from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.pool import DiskLocation
 from blixard.model.problem import ProblemKind, Severity
 from blixard.model.replicated.bmc import BmcRecord, BmcSettings
 from blixard.model.replicated.commands import PutPlatform
@@ -54,7 +55,7 @@ from blixard.model.trash import TrashEntry, TrashState
 from blixard.model.verification import VerificationRecord, VerificationState
 from blixard.model.vm import DiskSpec, NicSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord, RecoveryRecord
-from blixard.model.volume import VolumeRecord, VolumeReport
+from blixard.model.volume import VolumeMove, VolumeRecord, VolumeReport
 from blixard.scheduler.backup.offsite import OVERDUE_MS
 from blixard.scheduler.what_if import with_planned_migrations
 from blixard.services.problems.certificates import DAY_MS
@@ -69,7 +70,7 @@ from tests.scheduler.placement.test_platform import OLD
 from tests.services.problems.world import RELAY, World
 from tests.state.notification_history import put_target
 from tests.support.devices import DONGLE, dongle
-from tests.support.remedies import advised_commands, find
+from tests.support.remedies import advised_commands, find, preset_confirmations
 from tests.support.storage.pools import NFS3
 
 ROOT = Path(__file__).parents[3]
@@ -271,6 +272,8 @@ def verification(**fields: Any) -> Step:
 
 DAMAGE = (DiskDamageRecord(volume="", problem="is corrupt"),)
 CORRUPT = verification(state=VerificationState.DAMAGED, damage=DAMAGE)
+DETACHED = VolumeRecord("data", "d", "n1", 1)
+NOT_MOVED = replace(DETACHED, pool="nas", file_location=DiskLocation(error="no space"))
 DISARMED = vm(armed_epoch=UNSET)
 FAILED = report(state=VmState.FAILED)
 DAMAGED = vm(disk_damage=DAMAGE)
@@ -376,7 +379,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [lambda world: world.commit(SetRestorePause(paused=True))]),
     ("ha_disarmed", "cluster", "ha arm", [lambda world: world.commit(SetHaArmed(armed=False))]),
     ("ha_vm_down", "vm/web", "wait for the failover", [lose("n1")]),
-    ("ha_vm_down", "vm/web", "web --host-is-off --force'", [lose("n1"), cordon("n2")]),
+    ("ha_vm_down", "vm/web", "off, and --force to accept", [lose("n1"), cordon("n2")]),
     ("ha_vm_down", "vm/web", "vm start web", [FAILED]),
     ("ha_vm_unprotected", "vm/web", "bring back n3", [lose("n3"), DISARMED]),
     ("ha_vm_unprotected", "vm/web", "resumes automatically", [NO_REPLICA, DISARMED]),
@@ -387,14 +390,14 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("old_disk", "old-disk/1a", "keep the old disk", [old_disk(), lose("n1")]),
     ("vm_down", "vm/web", "make the pool available",
      [without_ha, on_pool, lambda world: world.add_pool(problem="gone")]),
-    ("vm_unreachable", "vm/web", "web --host-is-off', which loses", [without_ha, lose("n1")]),
-    ("vm_unreachable", "vm/web", "recover web --host-is-off'", [without_ha, on_pool, lose("n1")]),
+    ("vm_unreachable", "vm/web", "powered off), which loses", [without_ha, lose("n1")]),
+    ("vm_unreachable", "vm/web", "recover web' (add --host", [without_ha, on_pool, lose("n1")]),
     ("vm_unreachable", "vm/web", "backup restore", [without_ha, NO_REPLICA, lose("n1")]),
     ("vm_unreachable", "vm/web", "not possible now", [without_ha, lose("n1"), lose("n2")]),
     ("vm_down", "vm/web", "vm start web", [without_ha, FAILED]),
     ("vm_down", "vm/web", "uncordon n1", [without_ha, FAILED, cordon("n1")]),
     ("vm_down", "vm/web", "vm resume web", [without_ha, report(state=VmState.PAUSED), DISK_ERROR]),
-    ("vm_down", "vm/web", "vm stop web --force",
+    ("vm_down", "vm/web", "vm stop web' (add --force",
      [without_ha, report(state=VmState.PAUSED), DISK_ERROR,
       vm(power=Power.STOPPED, power_generation=9)]),
     ("vm_disk_damaged", "vm/web", "'blixard vm recover web'", [DAMAGED]),
@@ -430,6 +433,10 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("vm_deletion_waiting", "vm/web", "recover web", [on_pool, lose("n1"), vm(deleting=True)]),
     ("vm_change_failed", "vm/web", "repeat the change",
      [vm(live_change=LiveChange(1, ("nics",), ChangeState.FAILED, "no bridge"))]),
+    ("volume_move_failed", "volume/data", "moving the volume to n1",
+     [put("volumes", "data", replace(DETACHED, move=VolumeMove("n1", "n2", "no space")))]),
+    ("volume_move_failed", "volume/data", "previous pool",
+     [World.add_pool, put("volumes", "data", NOT_MOVED)]),
     ("vm_restart_required", "vm/web", "restart web",
      [report(boot_revision=1), vm(config_revision=2)]),
     ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),
@@ -482,6 +489,7 @@ def test_problem_and_remedy(kind: str, subject: str, advice: str, steps: list[St
         assert problem.subject.partition("/")[0] in LIST_METHODS
         commands = advised_commands(problem.remedy)
         assert len(commands) == problem.remedy.count("blixard "), "a command is not quoted"
+        assert not preset_confirmations(f"{problem.detail}. {problem.remedy}")
         for arguments in commands:
             parse(arguments)
         for page in re.findall(r"docs/\S+\.md", problem.remedy):
@@ -533,7 +541,7 @@ def test_a_healthy_cluster_has_no_problems(steps: list[Step]) -> None:
 def test_a_stuck_migration_on_a_shared_pool_is_ended_without_data_loss() -> None:
     world = after(on_pool, migration(OperationState.COMPLETING), vm(node="n2"), lose("n2"))
     problem = find(world.problems(), "migration_waiting", "operation/2b")
-    assert problem.detail.endswith("blixard vm recover web --host-is-off")
+    assert advised_commands(problem.detail) == [["vm", "recover", "web", "--host-is-off"]]
 
 
 def test_a_tenant_learns_that_a_hidden_schedule_fails_for_its_vm() -> None:

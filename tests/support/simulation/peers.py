@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Container, Sequence
 from contextlib import aclosing, nullcontext
 from functools import partial
 from types import SimpleNamespace
@@ -194,7 +194,9 @@ class Peers(PeerConnections):
         raise not_sent(self._name_of(to))
 
     async def unary(self, to: int, call: Call) -> Value:
-        call = self._forwarded(call)
+        call, own = self._forwarded(call), self._identity
+        if own.number in self._removed_by(to):
+            raise BlixardError(Code.PERMISSION_DENIED, f"{own.name} is not a member")
         try:
             async with asyncio.timeout_at(call.deadline):
                 return await self._call(to, lambda peer: run_unary(peer.host.dispatcher, call))
@@ -206,6 +208,15 @@ class Peers(PeerConnections):
             raise not_sent(self._name_of(to))
         handler = partial(run_stream, peer.host.dispatcher, self._forwarded(call))
         return self._network.stream(peer.process, handler)
+
+    def _removed_by(self, member: int) -> Container[int]:
+        """Return the former members that a reachable node refuses."""
+        address = self.addresses.find(member)
+        peer = self.host.cluster.listening.get(address)
+        if peer is None or peer._identity.number != member or not self._network.passes(address):
+            return ()
+        is_connected = self._network.connects(self.process, peer.process)
+        return peer._node.state.removed_members if is_connected else ()
 
     def _forwarded(self, call: Call) -> Call:
         return replace(call, entry_node=self.host.name, on_accepted=None, backups=None)
