@@ -159,6 +159,7 @@ def plan_vm_adoption(state: ClusterState, adoption: Adoption) -> AdoptionPlan:
     planned = plan_vm(state, desired)
     assert isinstance(planned.body, c.CreateVm)
     vm = _with_history(state, replace(planned.body.vm, uuid=disk.uuid), former)
+    vm = replace(vm, tenant=stored(tenant)) if tenant else vm
     if former is not None and (lost := _names(former.kept_snapshots) - _names(vm.kept_snapshots)):
         warnings.append(f"the snapshots {', '.join(sorted(lost))} do not come back")
     body = replace(planned.body, vm=vm, volumes=tuple(volumes.values()))
@@ -288,7 +289,6 @@ def _with_history(state: ClusterState, vm: VmRecord, former: VmRecord | None) ->
     created = former.firmware_state.created if former.firmware_state else ()
     return replace(
         vm,
-        tenant=stored(former.owner),
         epoch=max(minutes, former.permit_epoch + 1),
         config_revision=max(minutes, former.config_revision + 1),
         snapshots=snapshots or UNSET,

@@ -209,9 +209,7 @@ async def _plan(
             node_ctx.state, node_ctx.node, disk, former, new_name=request.new_name, tenant=tenant
         )
         return plan, moves
-    vm: VmRecord | None = None
-    if described is not None:
-        vm = described.deleted.vm if described.deleted else described.vm
+    vm = selection.described_vm(described)
     attached = {each.volume for each in vm.spec.disks} if vm else set()
     for snapshot in vm.kept_snapshots if vm else ():
         check_snapshot_name(snapshot.name)  # The name becomes part of a path.

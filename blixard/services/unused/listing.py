@@ -244,5 +244,5 @@ def _described_name(data: UnrecordedData, described: Description | None) -> str:
         return ""
     if data.kind is DataKind.VOLUME:
         return next((volume.name for volume in described.volumes), "")
-    vm = described.deleted.vm if described.deleted else described.vm
+    vm = selection.described_vm(described)
     return vm.name if vm else ""

@@ -19,6 +19,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.replicated.descriptions import DataKind, DataRef, Description
+from blixard.model.replicated.records import VmRecord
 from blixard.model.trash import TrashKind, TrashState
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.reconcile.deletion.entries import Entry
@@ -83,6 +84,11 @@ def old_disk_parts(paths: DiskPaths, old_disk: OldDiskRecord) -> list[Part]:
     """Return the directories of an old disk's files, and its disks that are not files."""
     places = {Path(path).parent if is_file(path) else Path(path) for path in old_disk.paths}
     return [Part(str(place), pool_of(paths, place)) for place in sorted(places)]
+
+
+def described_vm(described: Description | None) -> VmRecord | None:
+    """Return the VM of a description, even if the VM was deleted."""
+    return described and (described.deleted.vm if described.deleted else described.vm)
 
 
 def is_protected(data: UnrecordedData, described: Description | None) -> bool:

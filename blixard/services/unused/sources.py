@@ -18,6 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.replicated.descriptions import DataKind, DataRef, Description, decode
 from blixard.model.replicated.records import VmRecord
+from blixard.model.trash import TrashKind
 from blixard.model.vm_recovery import DeleteOldDisk, OldDiskRecord
 from blixard.reconcile.deletion import upkeep
 from blixard.reconcile.deletion.entries import Entry
@@ -35,6 +36,7 @@ from blixard.services.unused import selection
 from blixard.state.descriptions import content
 from blixard.state.liveness import unreachable_reason
 from blixard.state.replication.old_disk_contents import disk_name, disk_pools
+from blixard.state.vm.retention import vm_of
 
 
 class Source(NamedTuple):
@@ -139,15 +141,14 @@ async def _entry(node_ctx: NodeContext, finder: Finder, entry: Entry) -> Source:
 
 def _from_records(node_ctx: NodeContext, uuid: str) -> Description | None:
     """Describe a VM that still has a record, on whichever node the VM is."""
-    vm, position = node_ctx.state.vms.get(uuid), node_ctx.guest_ports().descriptions.position()
+    vm, position = vm_of(node_ctx.state, uuid), node_ctx.guest_ports().descriptions.position()
     return vm and content.describe(node_ctx.state, vm.node, position, DataRef(DataKind.VM, uuid))
 
 
 def _of_owner(description: Description | None, tenant: str) -> Description | None:
     """The settings of a VM that was transferred since belong to another tenant."""
-    return (
-        description if description and description.vm and description.vm.owner == tenant else None
-    )
+    vm = selection.described_vm(description)
+    return description if vm and vm.owner == tenant else None
 
 
 def _replica_of(node_ctx: NodeContext, data: UnrecordedData) -> Replica | None:
@@ -201,9 +202,11 @@ async def clean_up(ctx: CallContext, source: Source, moved: Sequence[UnrecordedD
         await selection.forget(node_ctx, data)
     paths = {path for data in moved for path in data.paths}
     rest = [part for part in source.parts if part.path not in paths]
-    if gate.trash.reachable(rest) != tuple(rest) or any(
-        (await find_disks(gate.ports, rest)).values()
-    ):
+    if isinstance(selected, Entry) and selected.data.kind is TrashKind.STAGED_RESTORE:
+        has_disks = len(moved) < len(source.disks)  # Its markers have the names of disks.
+    else:
+        has_disks = any((await find_disks(gate.ports, gate.trash.reachable(rest))).values())
+    if has_disks or gate.trash.reachable(rest) != tuple(rest):
         return
     if isinstance(selected, OldDiskRecord):
         await ctx.commit_preliminary(DeleteOldDisk(id=selected.id))

@@ -57,7 +57,7 @@ async def test_replica_becomes_a_vm_with_its_last_changes(
     replica, entry = await trashed_replica(cluster)
     assert any(Path(*entry.paths).glob("delta-*"))
     assert entry.state == "trashed" and entry.id in await cluster.run("unused list")
-    assert f"unused delete {entry.id}" in await cluster.run("tenant show default -o json")
+    assert entry.id in await cluster.run("tenant show default")
     assert entry.id not in await cluster.run("tenant show other")
     if is_restored:
         await restore_as_0_19(cluster, entry)

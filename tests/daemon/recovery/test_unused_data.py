@@ -417,7 +417,7 @@ async def test_orphan_waits_in_the_trash_with_its_description(cluster: OperatedC
     assert entry.kind == "trash" and entry.expires_at_ms
     await run(cluster, f"{entry.restore_command} --tenant red --vcpus 2")
     vm = cluster.vm("db")
-    assert (vm.owner, vm.spec.vcpus, vm.spec.memory_mib) == ("red", 2, 64)
+    assert (vm.owner, vm.spec.vcpus, vm.spec.memory_mib) == ("red", 2, 96)
     assert cluster.state.volumes["db-data"].owner == "red" and read_disks(cluster, "db") == data
 
 
