@@ -104,6 +104,7 @@ def _start_loop(node: InProcessNode, enforcer: NftablesEnforcer) -> SecurityGrou
             "permits",
             "replicas",
             "gate",
+            "now_ms",
         )
     )
     ports = ReconcilePorts(

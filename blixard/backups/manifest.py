@@ -27,6 +27,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.formats.boot_state import STATE_MAX
 from blixard.model.image import ImageFormat
 from blixard.model.machine_layout import MachineLayout
+from blixard.model.replicated.rollbacks import Ages
 from blixard.model.replicated.secret import Sealed
 from blixard.model.syntax import validate
 from blixard.model.vm_backup import ID_PATTERN, VmBackup
@@ -52,6 +53,8 @@ An older version that shares the store would treat a body with an unknown field 
 _UUID = r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _FILE = re.compile(rf"([a-z0-9-]{{1,63}})\.({_UUID})\.({ID_PATTERN})")
 _VERSION = re.compile(r"version:([0-9]{1,18})\.([0-9]{1,18})")
+_AGES = " ages:"
+_AGE = re.compile(rf"({_UUID})=([0-9]{{1,18}})")
 _YEAR_9999_MS = 253_370_764_800_000
 _Hex = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
 
@@ -104,7 +107,8 @@ class ManifestBody(Value, frozen=True):
     """The complete description of a VM. `spec` is a VmSpec, which is decoded only for a restore.
 
     `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
-    the point in time (tracked by a dirty bitmap) at which the disks were read.
+    the point in time (tracked by a dirty bitmap) at which the disks were read, followed by
+    the disks' ages: see `join_checkpoint`.
 
     `user_data` is the cloud-init user-data, encrypted with the cluster's key. In an encrypted
     store, the manifest holds the plaintext in `user_data_text` instead, so that a restore needs no
@@ -134,6 +138,16 @@ class ManifestBody(Value, frozen=True):
         saved = self.spec.get(LAYOUT_KEY)
         return None if saved is None else msgspec.convert(saved, MachineLayout)
 
+    @property
+    def checkpoint_name(self) -> str:
+        """The name of the checkpoint at which the disks were read."""
+        return self.checkpoint.partition(_AGES)[0]
+
+    def ages(self) -> Ages | UnsetType:
+        """Return the ages of the disks; UNSET for a backup that has none."""
+        _, separator, text = self.checkpoint.partition(_AGES)
+        return {uuid: int(age_ms) for uuid, age_ms in _AGE.findall(text)} if separator else UNSET
+
     def contents(self) -> Iterator[tuple[str, StoredContent]]:
         """Yield each stored disk or file with a description for messages."""
         yield "its image", self.image.content
@@ -156,6 +170,17 @@ class Manifest(NamedTuple):
 
     backup: VmBackup
     body: ManifestBody
+
+
+def join_checkpoint(name: str, ages: Ages | UnsetType) -> str:
+    """Return the value of `ManifestBody.checkpoint`.
+
+    A field for the ages would make older versions refuse the backup. They restore it whatever its
+    checkpoint is.
+    """
+    if ages is UNSET:
+        return name
+    return name + _AGES + ",".join(f"{uuid}={age_ms}" for uuid, age_ms in ages.items())
 
 
 def label_of(backup: VmBackup) -> BackupLabel:

@@ -110,6 +110,7 @@ class StandbyRecord(Value, frozen=True):
         fields are always UNSET before level 19.
     :param pool: the local pool that holds the replica; UNSET for the data directory.
     :param fault: the kind of `error`; always UNSET before level 22. Read `known_fault`.
+    :param ages: the UUID and the age of each disk at the checkpoint; always UNSET before level 24.
     """
 
     node: str
@@ -124,6 +125,7 @@ class StandbyRecord(Value, frozen=True):
     full_read_reason: str | UnsetType = UNSET
     pool: str | UnsetType = UNSET
     fault: ReplicaFault | UnsetType = UNSET
+    ages: tuple[tuple[str, int], ...] | UnsetType = UNSET
 
     @property
     def known_fault(self) -> ReplicaFault:
@@ -162,6 +164,7 @@ class ReplicaAdvance(Value, frozen=True):
     checkpoint: str
     taken_at_ms: int
     size_bytes: int
+    ages: tuple[tuple[str, int], ...] | UnsetType = UNSET
 
     def applied_to(self, replica: StandbyRecord) -> StandbyRecord:
         """Return the replica's record at the newer checkpoint."""
@@ -170,6 +173,7 @@ class ReplicaAdvance(Value, frozen=True):
             checkpoint=self.checkpoint,
             taken_at_ms=self.taken_at_ms,
             size_bytes=self.size_bytes,
+            ages=self.ages,
         )
 
 
@@ -180,10 +184,14 @@ class AdvanceReplicas(Value, frozen=True, tag="advance_replicas"):
 
 
 class LoseStandby(Value, frozen=True, tag="lose_standby"):
-    """Reports that a node lacks the replica at `checkpoint`, although the state lists it."""
+    """Reports that a node lacks the replica at `checkpoint`, although the state lists it.
+
+    :param older: the earlier checkpoint that the node has instead; always UNSET before level 24.
+    """
 
     uuid: str
     node: str
     checkpoint: str
     error: str
     fault: ReplicaFault | UnsetType = UNSET
+    older: StandbyRecord | UnsetType = UNSET

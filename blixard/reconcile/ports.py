@@ -59,6 +59,7 @@ class ReconcilePorts:
     watch: Watch
     read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
+    now_ms: Callable[[], int]
     files: Callable[[str], VmFiles]
     images: ImageReplicas
     streams: ImageStreams
@@ -85,4 +86,4 @@ class ReconcilePorts:
     @cached_property
     def captures(self) -> CaptureMarkers:
         """The capture markers of this node's disks."""
-        return CaptureMarkers(self.node, self.state, self.propose, self.descriptions)
+        return CaptureMarkers(self.node, self.state, self.propose, self.descriptions, self.now_ms)

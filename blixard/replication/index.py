@@ -32,7 +32,7 @@ from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.host.files import PRIVATE_MODE, write_private
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.standby import DAMAGED
+from blixard.model.standby import DAMAGED, StandbyRecord
 
 ROOT_DISK_KEY = "root"
 """The key of the root disk. The key of a volume is its UUID."""
@@ -75,6 +75,7 @@ class ReplicaCheckpoint(Value, frozen=True):
 
     :param image: the SHA-256 of the root disk's base image.
     :param boot: the digest of the boot state.
+    :param ages: the age of each disk, by the UUID of the VM or the volume.
     """
 
     checkpoint: str
@@ -85,11 +86,24 @@ class ReplicaCheckpoint(Value, frozen=True):
     image_format: str
     boot: str
     disks: dict[str, DiskFile]
+    ages: dict[str, int] | UnsetType = UNSET
 
     @property
     def volumes(self) -> tuple[str, ...]:
         """The UUIDs of its volumes, sorted."""
         return tuple(sorted(self.disks.keys() - {ROOT_DISK_KEY}))
+
+    def as_record(self, node: str, size_bytes: int) -> StandbyRecord:
+        """Return the record of a replica that has this checkpoint."""
+        return StandbyRecord(
+            node=node,
+            checkpoint=self.checkpoint,
+            taken_at_ms=self.taken_at_ms,
+            epoch=self.epoch,
+            size_bytes=size_bytes,
+            volumes=self.volumes,
+            ages=UNSET if self.ages is UNSET else tuple(sorted(self.ages.items())),
+        )
 
     @property
     def boot_file(self) -> str:

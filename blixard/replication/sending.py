@@ -14,6 +14,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from msgspec import UnsetType
+from msgspec.structs import replace
+
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.hypervisor.bulk.budget import current_job
@@ -28,6 +31,7 @@ from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.rollbacks import Ages
 from blixard.replication import boot, pieces
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.offering import Offers, disks_to_offer
@@ -39,6 +43,10 @@ from blixard.state.vm.firmware_state import (
 )
 
 T = TypeVar("T")
+MarkDisks = Callable[
+    [int, Mapping[str, bool | None], ReplicaCheckpoint | None], Awaitable[Ages | UnsetType]
+]
+"""Returns a checkpoint's ages, given its time, its changed disks and the previous checkpoint."""
 
 CHAIN_PREFIX = "standby-"
 STALL_SECONDS = 10.0
@@ -90,15 +98,17 @@ async def send(
     now_ms: Callable[[], int],
     on_replica_state: Callable[[ReplicaCheckpoint | None, int], None],
     on_progress: Callable[[int], None],
-    before_checkpoint: Callable[[int, ReplicaCheckpoint | None], Awaitable[None]],
+    before_checkpoint: Callable[[ReplicaCheckpoint | None], Awaitable[None]],
+    mark: MarkDisks,
 ) -> Sent:
     """Take a checkpoint and bring the replica up to date with it.
 
     :param on_replica_state: called before and after sending, with the replica's newest complete
         checkpoint (None if it has no usable one) and the replica's size in bytes.
     :param on_progress: called for each piece, with the number of bytes that remain to be read.
-    :param before_checkpoint: awaited with the time of the new checkpoint, and with the complete
-        checkpoint that the transfer would replace. An error ends the transfer.
+    :param before_checkpoint: awaited with the complete checkpoint that the transfer would replace.
+        An error ends the transfer.
+    :param mark: awaited before any data is sent.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
@@ -112,7 +122,7 @@ async def send(
     try:
         while True:
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
-            await before_checkpoint(began_ms, replica_state.whole)
+            await before_checkpoint(replica_state.whole)
             async with backend.checkpoint(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as export:
@@ -123,6 +133,8 @@ async def send(
                 plan, boot_state = await in_thread(
                     partial(_make_plan, replica_state, vm, export, disks, began_ms)
                 )
+                ages = await mark(began_ms, _changes(vm, disks), replica_state.newest)
+                plan = replace(plan, point=replace(plan.point, ages=ages))
                 work = _send_all(
                     connection,
                     plan,
@@ -146,6 +158,13 @@ async def send(
     if quiesce and not export.quiesced:
         problem = f"not quiesced: {problem or 'the guest agent is not responding'}"
     return Sent(problem, reply.result().full_read_reason)
+
+
+def _changes(vm: VmRecord, disks: Mapping[str, DiskReader]) -> dict[str, bool | None]:
+    return {
+        vm.uuid if key == ROOT_DISK_KEY else key: bool(disk.extents) if disk.incremental else None
+        for key, disk in disks.items()
+    }
 
 
 def _has_base(

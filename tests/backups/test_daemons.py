@@ -220,5 +220,8 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
             assert not any(item.problem for item in client.verify_vm_backups())
             client.delete_vm_backups([backup.id for backup in client.vm_backups()])
             assert [path.name for path in store_files(store, "")] == ["blixard-store.json"]
-            assert (len(list(files.vms.iterdir())), len(list(files.volumes.iterdir()))) == (1, 1)
+            assert (len(list(files.vms.iterdir())), len(list(files.volumes.glob("*.qcow2")))) == (
+                1,
+                1,
+            )
     assert 3 < step < 99

@@ -56,7 +56,8 @@ def user_data(node: InProcessNode, name: str = "web1") -> str:
 
 
 def own_files(node: InProcessNode) -> set[str]:
-    return {path.name for kind in ("vms", "volumes") for path in (node.root / kind).iterdir()}
+    paths = (path for kind in ("vms", "volumes") for path in (node.root / kind).iterdir())
+    return {path.name for path in paths if path.suffix != ".age"}
 
 
 async def test_backup_is_restored_as_a_copy(node: InProcessNode) -> None:

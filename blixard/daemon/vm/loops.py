@@ -116,6 +116,7 @@ class VmLoops:
             watch=node.consensus.watch,
             read_index=node.consensus.read_index,
             propose=node.propose,
+            now_ms=node.clocks.now_ms,
             files=layout.vm,
             images=image_replicas,
             streams=self._streams,

@@ -11,6 +11,7 @@ from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import create_qcow2_atomically
 from blixard.hypervisor.host import live_disks
 from blixard.hypervisor.host.files import file_errors, make_directory, partial_path
+from blixard.hypervisor.host.layout import marker_path
 from blixard.model.errors import BlixardError, Code
 
 
@@ -54,7 +55,7 @@ def require_size(path: Path) -> int:
 
 
 def remove_volume(path: Path) -> None:
-    """Remove the volume's file, and the files of an unfinished creation or live copy.
+    """Remove the volume's file and marker, and the files of an unfinished creation or live copy.
 
     This call blocks.
     """
@@ -62,5 +63,6 @@ def remove_volume(path: Path) -> None:
         for file in (path, live_disks.draft_path(path), live_disks.overlay_path(path)):
             file.unlink(missing_ok=True)
             partial_path(file).unlink(missing_ok=True)
+        marker_path(path).unlink(missing_ok=True)
         if path.parent.is_dir():
             sync_directory(path.parent)

@@ -21,7 +21,9 @@ def save(layout: Layout, name: str, content: bytes) -> None:
     """Durably replace a description. b'' removes it, which a crash may undo without harm."""
     path = layout.description(name)
     if not content:
-        layout.capture_marker(name).unlink(missing_ok=True)  # The disk is gone too.
+        if name.startswith(f"{DataKind.VOLUME}-"):  # The marker stays when a volume is renamed.
+            layout.capture_marker(name).unlink(missing_ok=True)
+        layout.former_capture_marker(name).unlink(missing_ok=True)
         path.unlink(missing_ok=True)
         return
     try:

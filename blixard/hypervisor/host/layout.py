@@ -6,6 +6,7 @@
       vms/                     0711: QEMU runs under another uid and must traverse it
         <uuid>/                a VM's directory, removed with the VM or when its retention ends
           root.qcow2           the root disk: an overlay on the image
+          root.qcow2.age       its capture marker; each disk that is a file has one beside it
           streaming.qcow2      the root disk while the node is still fetching its base image
           streaming.note       that file is in a storage pool, beside the root disk
           switch.*             exist while that disk switches to the fetched image;
@@ -45,7 +46,7 @@
         <uuid>/                the replica of another node's VM; see blixard.replication.index
       descriptions/
         <kind>-<id>.json       the records of the data above; see blixard.reconcile.descriptions
-      captures/<kind>-<id>     the time of a disk's last replication or backup
+      captures/<kind>-<id>     a capture marker of version 0.19.0, until it is moved to its disk
 
     <pool>/blixard-shared-<id>/ or blixard-local-<id>-<node>/
       vms/<uuid>/
@@ -160,6 +161,11 @@ def is_shared_file(path: Path | str) -> bool:
 def draft_path(path: str) -> str:
     """Return the path under which a disk is written until it is complete."""
     return f"{path}.draft"
+
+
+def marker_path(disk: Path) -> Path:
+    """Return the path of the capture marker of a disk that is a file."""
+    return disk.with_name(f"{disk.name}.age")
 
 
 def trash_path(path: str, entry_id: str) -> str:
@@ -294,6 +300,11 @@ class Layout:
 
     def capture_marker(self, name: str) -> Path:
         """Return the path of the capture marker of the disk whose description has that name."""
+        kind, _, uuid = name.partition("-")
+        return marker_path(self.volume(uuid) if kind == "volume" else self.root_disk(uuid))
+
+    def former_capture_marker(self, name: str) -> Path:
+        """Return the path that version 0.19.0 uses in place of `capture_marker`."""
         return self.descriptions.with_name("captures") / name
 
     def vm(self, uuid: str) -> VmFiles:

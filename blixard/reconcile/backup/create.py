@@ -43,12 +43,14 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import EMPTY_BASE, VmRecord
+from blixard.model.replicated.rollbacks import Ages
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup, oldest_first
 from blixard.reconcile.backup.lost_disks import refresh_lost_disks
 from blixard.reconcile.backup.ports import BackupPorts
+from blixard.reconcile.backup.rollback_check import read_ages
 from blixard.state.activities import node_activities, vm_activities
 from blixard.state.activities.kinds import REMOTE_READS, Action, Effect, NodeAction
 from blixard.state.backup.findings import recorded_findings, source_finding
@@ -209,18 +211,16 @@ class _BackupJob:
             last = None
         image = await self._image_entry(vm, None if last is None else last.image)
         if last is not None and not full and await handle.run(partial(_has_disks, body=last)):
-            previous_contents = {_ROOT_DISK: last.root} | {
-                volume.uuid: volume.content for volume in last.volumes
-            }
-            self._disks = {key: DiskCopy(content) for key, content in previous_contents.items()}
-            self._base_checkpoint = last.checkpoint
+            self._disks = {key: DiskCopy(content) for key, content in _disk_contents(last).items()}
+            self._base_checkpoint = last.checkpoint_name
         captured = await self._read_disks(await handle.run(lambda store: store.directory.id))
         if captured.vm.image_sha256 != image.sha256:
             message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(captured, backup_id, schedule)
         backup = replace(backup, version=self._version(captured, recent))
-        await self._mark_disks(captured, recent)
+        ages = await self._mark_disks(captured, recent, last)
+        captured = captured._replace(checkpoint=manifest.join_checkpoint(captured.checkpoint, ages))
         doubts = await self._record_source(captured, backup)
         backup = await handle.run(
             partial(self._publish, backup=backup, captured=captured, image=image)
@@ -238,17 +238,31 @@ class _BackupJob:
 
     async def _require_newest(self, recent: Sequence[VmBackup]) -> None:
         """Refuse a backup of rolled-back disks, which would rank above the newer backups."""
-        await self._ports.captures().require_newest(self._uuid, "backed up", backups=recent)
+        captures = self._ports.captures()
+        if unrecorded := captures.unrecorded(self._uuid, recent):
+            ages = await self._handle.run(partial(read_ages, backups=unrecorded))
+            captures.note_backups(self._uuid, ages)
+        await captures.require_newest(self._uuid, "backed up")
 
-    async def _mark_disks(self, captured: _CheckpointState, recent: Sequence[VmBackup]) -> None:
+    async def _mark_disks(
+        self, captured: _CheckpointState, recent: Sequence[VmBackup], last: ManifestBody | None
+    ) -> Ages | UnsetType:
+        previous = _disk_contents(last) if last else {}
+        changes = {
+            key or self._uuid: disk.content != previous.get(key) and (disk.incremental or None)
+            for key, disk in self._disks.items()
+        }
         # The clock may have gone back since this node's earlier backups.
         earlier = (backup.created_at_ms for backup in recent if backup.node == self._ports.node)
         at_ms = max((captured.at_ms, *earlier))
         try:
-            await self._ports.captures().mark(self._uuid, at_ms, is_backup=True)
+            return await self._ports.captures().mark(
+                captured.vm, at_ms, changes, last.ages() if last else UNSET, is_backup=True
+            )
         except BlixardError as error:
             if error.code is not Code.CONFLICT:  # A VM that has left needs no markers here.
                 raise
+            return {}
 
     async def _record_source(self, captured: _CheckpointState, backup: VmBackup) -> tuple[str, ...]:
         """Record any doubt about the disks before the backup becomes visible, and return a warning.
@@ -553,6 +567,10 @@ def _count_damaged(store: OpenStore, uuid: str) -> int:
 
 def _has_contents(store: OpenStore, contents_: Iterable[StoredContent]) -> bool:
     return all(contents.is_reusable(store.chunks, content) for content in contents_)
+
+
+def _disk_contents(body: ManifestBody) -> dict[str, StoredContent]:
+    return {_ROOT_DISK: body.root} | {volume.uuid: volume.content for volume in body.volumes}
 
 
 def _has_disks(store: OpenStore, body: ManifestBody) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hmac
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.host import capture_markers, description_files
 from blixard.hypervisor.host.files import file_errors
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pool import PoolRecord
 from blixard.model.replicated.descriptions import (
@@ -27,8 +29,10 @@ from blixard.model.replicated.descriptions import (
     encode,
     local_name,
 )
+from blixard.model.replicated.rollbacks import Marker
 from blixard.reconcile.pools.access import PoolAccess
 from blixard.security.secretbox import SecretBox
+from blixard.state.feature_levels import upgrade_is_finished
 
 T = TypeVar("T")
 
@@ -76,22 +80,36 @@ class DescriptionStore:
             return await self._run(pool, ref, path.exists)
         return await self._pools.drivers.of_pool(pool.spec).exists(str(path))
 
-    async def read_marker(self, ref: DataRef) -> int | None:
+    async def read_marker(self, ref: DataRef) -> Marker | None:
         """Call `capture_markers.load` for a disk that is a file. None if the disk is missing."""
-        layout = self._pools.paths.layout(ref.pool)
-        disk = layout.volume(ref.key) if ref.kind is DataKind.VOLUME else layout.root_disk(ref.key)
+        layout, disk = self._marked_file(ref)
+        migrates = upgrade_is_finished(self._pools.paths.state)
 
-        def read() -> int | None:
-            # Look for the disk last, because an unmounted pool has no marker either.
-            at_ms = capture_markers.load(layout, ref.name)
-            return at_ms if disk.exists() else None
+        def read() -> Marker | None:
+            if not disk.exists():
+                return None
+            if migrates:
+                capture_markers.migrate(layout, ref.name)
+            return capture_markers.load(layout, ref.name)
 
         return await self._in_storage(ref, read, "reading a capture marker")
 
-    async def advance_marker(self, ref: DataRef, at_ms: int) -> None:
-        """Call `capture_markers.advance` for a disk that is a file."""
-        work = partial(capture_markers.advance, self._pools.paths.layout(ref.pool), ref.name, at_ms)
-        await self._in_storage(ref, work, "writing a capture marker")
+    async def advance_marker(self, ref: DataRef, marker: Marker) -> bool:
+        """Call `capture_markers.advance` for a disk that is a file. False if it is missing."""
+        layout, disk = self._marked_file(ref)
+        may_downgrade = not upgrade_is_finished(self._pools.paths.state)
+
+        def write() -> bool:
+            if exists := disk.exists():
+                capture_markers.advance(layout, ref.name, marker, in_former_place=may_downgrade)
+            return exists
+
+        return await self._in_storage(ref, write, "writing a capture marker")
+
+    def _marked_file(self, ref: DataRef) -> tuple[Layout, Path]:
+        layout = self._pools.paths.layout(ref.pool)
+        is_volume = ref.kind is DataKind.VOLUME
+        return layout, layout.volume(ref.key) if is_volume else layout.root_disk(ref.key)
 
     async def _in_storage(self, ref: DataRef, work: Callable[[], T], action: str) -> T:
         if ref.pool:

@@ -144,6 +144,7 @@ def as_advances(vm: VmRecord, current: Sequence[StandbyRecord]) -> list[ReplicaA
             checkpoint=replica.checkpoint,
             taken_at_ms=replica.taken_at_ms,
             size_bytes=replica.size_bytes,
+            ages=replica.ages,
         )
         if not reported.is_whole or advance.applied_to(reported) != replica:
             return []

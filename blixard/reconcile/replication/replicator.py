@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 import structlog
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -24,6 +24,7 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.rollbacks import Ages, CopyAges
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.reconcile.internal_errors import containing_errors
 from blixard.reconcile.replication import plan
@@ -286,6 +287,7 @@ class Replicator:
                         on_replica_state=on_replica_status,
                         on_progress=on_progress,
                         before_checkpoint=partial(self._before_checkpoint, vm),
+                        mark=partial(self._mark_disks, vm),
                     )
             has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
             is_at_rest = has_all_volumes and observed is not None and is_off(observed)
@@ -336,14 +338,22 @@ class Replicator:
             not replica_state.failures,
         )
 
-    async def _before_checkpoint(
-        self, vm: VmRecord, at_ms: int, replaced: ReplicaCheckpoint | None
-    ) -> None:
-        """Refuse to replace a replica with older disks, and mark the disks otherwise."""
-        captures = self._ports.vms.captures
-        replica_ms = replaced.taken_at_ms if replaced and replaced.epoch == vm.permit_epoch else 0
-        await captures.require_newest(vm.uuid, "replicated", replica_at_ms=replica_ms)
-        await captures.mark(vm.uuid, max(at_ms, replica_ms))
+    async def _before_checkpoint(self, vm: VmRecord, replaced: ReplicaCheckpoint | None) -> None:
+        """Refuse to replace a replica with older disks."""
+        replica = _own_ages(vm, replaced)
+        await self._ports.vms.captures.require_newest(vm.uuid, "replicated", replica=replica)
+
+    async def _mark_disks(
+        self,
+        vm: VmRecord,
+        at_ms: int,
+        changes: Mapping[str, bool | None],
+        previous: ReplicaCheckpoint | None,
+    ) -> Ages | UnsetType:
+        earlier = _own_ages(vm, previous) or CopyAges(0, UNSET)
+        at_ms = max(at_ms, earlier.at_ms)  # The clock may have gone back.
+        captured = self._ports.vms.state().vms.get(vm.uuid, vm)
+        return await self._ports.vms.captures.mark(captured, at_ms, changes, earlier.ages)
 
     async def _report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> float:
         """Report the replicas' status if a report is due, and return when the next is due."""
@@ -425,6 +435,13 @@ class Replicator:
         self._chains = wanted
 
 
+def _own_ages(vm: VmRecord, checkpoint: ReplicaCheckpoint | None) -> CopyAges | None:
+    """Return a checkpoint's ages, unless it is from the disks of another run permit."""
+    if checkpoint is None or checkpoint.epoch != vm.permit_epoch:
+        return None
+    return CopyAges(checkpoint.taken_at_ms, checkpoint.ages)
+
+
 def _with_checkpoint(
     replica: StandbyRecord, checkpoint: ReplicaCheckpoint | None, size_bytes: int
 ) -> StandbyRecord:
@@ -438,13 +455,8 @@ def _with_checkpoint(
         )
     if checkpoint.checkpoint == replica.checkpoint:
         return replica
-    return StandbyRecord(
-        node=replica.node,
-        checkpoint=checkpoint.checkpoint,
-        taken_at_ms=checkpoint.taken_at_ms,
-        epoch=checkpoint.epoch,
-        size_bytes=size_bytes,
-        volumes=checkpoint.volumes,
+    return replace(
+        checkpoint.as_record(replica.node, size_bytes),
         error=replica.error,
         fault=replica.fault,
     )

@@ -12,21 +12,23 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 import structlog
+from msgspec import UNSET, UnsetType
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.bulk.budget import JobKind
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.descriptions import DataKind, DataRef
-from blixard.model.standby import LoseStandby, ReplicaFault
+from blixard.model.standby import LoseStandby, ReplicaFault, StandbyRecord
 from blixard.reconcile.deletion.gate import DeletionRefusedError
 from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.replica_gate import admit_replica, remove_replica
 from blixard.reconcile.replication.old_disk_bases import old_disk_bases
 from blixard.reconcile.replication.ports import ConnectionHandler, ReplicationPorts
 from blixard.reconcile.replication.scrub import ReplicaScrubber
-from blixard.replication.index import ReplicaDamagedError
+from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
 from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.receiving import receive
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.pools.replicas import replica_pool
 
 _log = structlog.get_logger(__name__)
@@ -241,15 +243,23 @@ class ReplicationTargetLoop:
             if vm.node == node and uuid not in self._ports.replicas.damaged:
                 continue  # A failover is promoting the replica to the VM's disks.
             why, fault = "", ReplicaFault.OTHER
+            older: StandbyRecord | UnsetType = UNSET
             with self._continue_after_error(uuid):
                 try:
-                    if not await self._ports.replicas.complete_checkpoint(uuid):
+                    if not (found := await self._ports.replicas.complete_checkpoint(uuid)):
                         why = "the replica is missing on its node"
+                    elif upgrade_is_finished(state) and _is_older(found, replica):
+                        why = "the replica has gone back in time on its node"
+                        if found.image == vm.image_sha256:
+                            older = found.as_record(node, replica.size_bytes)
                 except ReplicaDamagedError as error:
                     why, fault = error.message, ReplicaFault.DAMAGED
             if why:
                 _log.error("replica lost", vm=vm.name, why=why)
-                lost = LoseStandby(
-                    uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why, fault=fault
-                )
+                lost = LoseStandby(uuid, node, replica.checkpoint, why, fault, older)
                 await self._ports.propose(lost)
+
+
+def _is_older(found: ReplicaCheckpoint, recorded: StandbyRecord) -> bool:
+    is_earlier = (found.epoch, found.taken_at_ms) < (recorded.epoch, recorded.taken_at_ms)
+    return is_earlier and found.checkpoint != recorded.checkpoint

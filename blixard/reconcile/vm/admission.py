@@ -66,6 +66,7 @@ class Admission:
                 await FirmwareFiles.of(self._ports, record).require("started")
             if step is not Step.DEFINE and observed is not None and is_off(observed):
                 await self._ports.captures.require_newest(self._uuid, "started")
+                await self.disks.update_markers(record, has_stopped=False)
                 await check_before_start(self._ports, record)
             self.is_streamed = await uses_streaming(self._ports, record, observed)
             if not await self._images.fetch_images(

@@ -1,4 +1,4 @@
-"""Looks for the disks of a VM whose guest is off, and records which of them are lost."""
+"""Looks for the disks of a VM whose guest is off, records the lost ones, and marks the others."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ from blixard.reconcile.vm.pool_files import disk_exists
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action
 from blixard.state.pools.disks import StoredDisk, disks_of
+from blixard.state.vm.disk_ages import stop_of
 from blixard.state.vm.lost_disks import has_had_root_disk, lost_disks
+from blixard.state.vm.rollbacks import markable_disks
 
 RECHECK_SECONDS = 600.0
 """How often the disks of an idle VM are looked for. In an RBD pool, each look starts a process."""
@@ -35,6 +37,7 @@ class DiskPresence:
         self._ports = ports
         self._checked_revision = 0
         self._recheck_at = 0.0
+        self._marked: tuple[object, ...] = ()
 
     def expire(self) -> None:
         """Make the next check due."""
@@ -75,6 +78,30 @@ class DiskPresence:
             self._recheck_at = time.monotonic() + RECHECK_SECONDS
         new = self._ports.state().vms.get(vm.uuid, vm)
         return (new.disk_damage, new.rollback) != (vm.disk_damage, vm.rollback)
+
+    async def update_markers(self, vm: VmRecord, *, has_stopped: bool) -> None:
+        """Mark the disks that are new in their place, and those whose guest has stopped.
+
+        A failure is not retried, so that a hung pool does not delay each round. The next capture
+        makes up for it.
+        """
+        state = self._ports.state()
+        situation = (
+            vm.permit_epoch,
+            vm.captures and vm.captures.disks,
+            tuple(markable_disks(state, vm)),
+            has_stopped and stop_of(vm),
+        )
+        if (
+            situation == self._marked
+            or vm_activities.obstacle(state, vm, Action.FIND_LOSSES)
+            or vm_activities.has_partial_disks(state, vm)
+        ):
+            return
+        with suppress(BlixardError):
+            if not await self._ports.captures.refresh(vm.uuid, is_off=has_stopped):
+                return
+        self._marked = situation
 
     async def require_all(self, vm: VmRecord) -> None:
         """Raise FAILED_PRECONDITION with the reason DISK_LOST if a disk is missing."""

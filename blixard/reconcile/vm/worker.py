@@ -302,6 +302,8 @@ class VmWorker:
             if not self._ports.pending_changes.is_attempted(record):
                 await self._finish_volume_resizes(record)
                 self._ports.pending_changes.mark_attempted(record)
+            if planned.step is Step.NOTHING:  # Whoever sees the report may copy the disks.
+                await self._disks.update_markers(record, has_stopped=is_off(observed))
             report = observation_report(record, observed, done=planned.step is Step.NOTHING)
             report = self._reporter.with_notes(record, observed, report, self._mover.note)
             if report.state is VmState.STOPPED and _was_on(record) and not record.stop_force:

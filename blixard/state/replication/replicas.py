@@ -66,6 +66,8 @@ def record_loss(state: ClusterState, command: c.Command, body: LoseStandby) -> R
     lost = StandbyRecord(
         node=old.node, size_bytes=old.size_bytes, error=body.error, fault=body.fault, pool=old.pool
     )
+    if body.older and not vm.has_former_root(body.older):  # It may be the VM's last copy.
+        lost = replace(body.older, node=old.node, error=body.error, fault=body.fault, pool=old.pool)
     replicas = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
     return vm_table.put(state, replace(vm, standbys=replicas)), vm.uuid
 

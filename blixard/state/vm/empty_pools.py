@@ -21,6 +21,7 @@ from blixard.state.outcome import Refused
 from blixard.state.pools.disks import StoredDisk, disks_in, problem_on, unavailable_message
 from blixard.state.pools.records import with_reports_of
 from blixard.state.pools.replicas import without_lost_replicas
+from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import rollbacks
 from blixard.state.vm.lost_disks import has_had_root_disk
@@ -112,5 +113,7 @@ def _with_loss(state: ClusterState, disk: StoredDisk) -> ClusterState:
         return state
     others = (damage for damage in vm.disk_damage or () if damage.volume != name)
     damage = sorted((*others, DiskDamageRecord(name, MISSING)), key=lambda each: each.volume)
-    vm = rollbacks.without_disks(vm, [disk.ref.uuid], [name])
+    # The disk stays marked, so that it is compared with its copies if the former storage returns.
+    unmarked = [disk.ref.uuid] if state.level < RELEASE_0_20_LEVEL else []
+    vm = rollbacks.without_disks(vm, unmarked, [name])
     return vm_table.put(state, replace(vm, disk_damage=tuple(damage), revision=vm.revision + 1))

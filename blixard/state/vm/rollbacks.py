@@ -1,4 +1,4 @@
-"""Decides whether a VM's disks have gone back in time, and has the rules that record the result.
+"""Has the rules that record a VM's marked disks, and the disks that have gone back in time.
 
 A rollback counts as disk damage, so everything that protects the other copies of a damaged disk
 also applies. See docs/design/recovery.md#rolled-back-disks.
@@ -6,7 +6,7 @@ also applies. See docs/design/recovery.md#rolled-back-disks.
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container
 from datetime import UTC, datetime
 
 from msgspec import UNSET
@@ -22,7 +22,6 @@ from blixard.model.replicated.rollbacks import (
     MarkedDisk,
     RecordCaptures,
     ReportRollback,
-    Rollback,
 )
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
@@ -68,26 +67,6 @@ def newest_replica_ms(vm: VmRecord) -> int:
     return max((replica.taken_at_ms for replica in own), default=0)
 
 
-def find_rollback(
-    vm: VmRecord, markers: Mapping[str, int], *, replica_at_ms: int = 0, backup_at_ms: int = 0
-) -> Rollback | None:
-    """Return the disks that have missed a capture, if a replica or a backup has newer data.
-
-    :param markers: the marker of each marked disk by volume name, read after `vm` was read.
-    :param replica_at_ms: a capture of these disks that a replica node has, and the state may lack.
-    :param backup_at_ms: a capture of these disks that a backup store has, and the state may lack.
-    """
-    recorded_ms = vm.captures.at_ms if vm.captures else 0
-    expected_ms = max(recorded_ms, newest_replica_ms(vm), replica_at_ms, backup_at_ms)
-    backup_at_ms = max(backup_at_ms, 0, *(backup.at_ms for backup in vm.recent_backups or ()))
-    replicas_ms = (replica.taken_at_ms for replica in vm.kept_standbys if replica.is_whole)
-    copy_at_ms = max(replica_at_ms, backup_at_ms, *replicas_ms)
-    older = {name: at_ms for name, at_ms in markers.items() if at_ms < min(expected_ms, copy_at_ms)}
-    if not older:
-        return None
-    return Rollback(tuple(sorted(older)), min(older.values()), expected_ms, backup_at_ms)
-
-
 def without_disks(vm: VmRecord, uuids: Container[str], volumes: Container[str]) -> VmRecord:
     """Return the VM without the markers and the rollback of disks that are gone."""
     if vm.captures:
@@ -116,7 +95,7 @@ def report(state: ClusterState, command: c.Command, body: ReportRollback) -> Rul
 
 
 def keep(state: ClusterState, command: c.Command, body: KeepRolledBackDisks) -> RuleResult:
-    """Accept the rolled-back disks. The next capture writes new markers."""
+    """Accept the rolled-back disks. Their node then writes new markers."""
     vm = permits.require_vm(state, body.uuid)
     if not rolled_back_disks(vm):
         raise Refused(Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are not rolled back")

@@ -193,11 +193,12 @@ async def test_ordered_changes_and_crashes_are_no_rollback(
             await cluster.run(command)
         await still_works()
 
-    def fail(*_: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patch:
         patch.setattr(capture_markers, "advance", fail)
+        write(cluster, "web", "unmarked")
         await still_works()
     await still_works()
     assert "rolled_back" not in await cluster.run("audit list -o json")

@@ -183,7 +183,8 @@ async def test_deleting_an_unfinished_clone_deletes_its_volumes(web1: InProcessN
     await gate.entered.wait()
     await web1.apply("web2", state=DesiredState.ABSENT)
     await web1.until(lambda: set(web1.state.volumes) == {"web1-data", "docs"})
-    assert set((web1.root / "volumes").iterdir()) == set(files(web1, "web1")[1:])
+    left = {path for path in (web1.root / "volumes").iterdir() if path.suffix != ".age"}
+    assert left == set(files(web1, "web1")[1:])
 
 
 async def test_interrupted_copy_restarts_for_all_disks(web1: InProcessNode) -> None:

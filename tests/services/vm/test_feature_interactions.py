@@ -89,7 +89,7 @@ async def test_volume_grows_back_to_its_size_after_a_revert(
     await snapshot(web1)
     await web1.apply(disks=(DiskSpec("data", 8),), update_mask=("disks",))
     await web1.until(lambda: web1.state.volumes["data"].report.size_mib == 8)
-    (file,) = (web1.root / "volumes").iterdir()
+    (file,) = (web1.root / "volumes").glob("*.qcow2")
     request = r.RevertVmSnapshotRequest(name="web1", snapshot="s1")
     await web1.call("VmService/RevertVmSnapshot", request)
     await web1.until(lambda: web1.vm("web1").settled)

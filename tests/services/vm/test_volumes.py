@@ -59,7 +59,7 @@ async def refused(code: Code, field: str, call: Any) -> str:
 
 
 def files(node: InProcessNode) -> list[Path]:
-    return sorted((node.root / "volumes").iterdir())
+    return sorted(path for path in (node.root / "volumes").iterdir() if path.suffix != ".age")
 
 
 def guest(node: InProcessNode, name: str = "web1") -> Domain:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated.rollbacks import (
     Captures,
+    KeepRolledBackDisks,
     MarkedDisk,
     RecordCaptures,
     ReportRollback,
@@ -29,3 +30,9 @@ def test_report_about_replaced_or_moved_disks_is_refused() -> None:
     assert refusal(state, report) is None
     assert refusal(state, replace(report, revision=1)) is Code.CONFLICT
     assert refusal(state, replace(report, disks=(MarkedDisk("web", "nas"),))) is Code.CONFLICT
+
+
+def test_only_rolled_back_disks_can_be_kept() -> None:
+    keep = KeepRolledBackDisks("web")
+    assert refusal(state_with(vm(rollback=Rollback(("",), 100, 200))), keep) is None
+    assert refusal(state_with(vm()), keep) is Code.FAILED_PRECONDITION

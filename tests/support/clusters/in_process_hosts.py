@@ -256,6 +256,7 @@ class Host:
             watch=self.log.applied.watch,
             read_index=self.read_index,
             propose=self.propose,
+            now_ms=lambda: time.time_ns() // 1_000_000,
             files=self.layout.vm,
             images=cast("ImageReplicas", FakeImages(self.root.parent / "tiny")),
             streams=no_streams(),

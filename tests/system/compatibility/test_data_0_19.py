@@ -14,6 +14,7 @@ from blixard.backups.keys import load_cipher
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.server import serve
 from blixard.client.blocking import Client
+from blixard.hypervisor.fake import content
 from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
@@ -52,9 +53,13 @@ def test_old_addresses_markers_and_moved_volume_are_usable(
         client.recover_vm("rolled-back", keep_disks=True)
         client.backup_vm("rolled-back")
 
-        # An unreadable marker proves nothing, so only a rollback shows that markers are read.
-        marker = data.capture_marker(f"vm-{client.vm('marked').uuid}")
+        # The marker has moved to its disk, and still reveals a rollback.
+        uuid = client.vm("marked").uuid
+        client.backup_vm("marked")
+        assert not data.former_capture_marker(f"vm-{uuid}").exists()
+        marker = data.capture_marker(f"vm-{uuid}")
         old_marker = marker.read_bytes()
+        content.write(data.root_disk(uuid), offset + len(written), b"newer")
         client.backup_vm("marked")
         marker.write_bytes(old_marker)
         with pytest.raises(BlixardError, match="newer data"):
