@@ -248,7 +248,7 @@ async def test_former_system_disk_knows_that_it_was_replaced(trio: OperatedClust
     await trio.add_vm("db", node="node3")
     host, former = trio["node3"], trio.root / "former"
     await trio.lose("node3")
-    shutil.copytree(host.data_dir, former, symlinks=True)
+    shutil.copytree(host.data_dir, former, ignore=shutil.ignore_patterns("permits"))
     await reinstall_and_replace(trio)
     await host.power_off()
     shutil.rmtree(host.data_dir)
