@@ -588,7 +588,7 @@ async def restore_firmware(
     if not result.backup:
         message = (
             f"{subject} is not recorded as lost: a loss is found only while the VM is stopped. To "
-            "replace an intact or blank state, see docs/operations/lost-disks.md"
+            "replace an intact or blank state, see docs/operations/recovery.md"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     verb = "would be" if dry_run else "is"

@@ -39,7 +39,7 @@ async def recovery_points(
     """List all copies of a VM's data, best first.
 
     The list has the VM's disks, replicas, old disks, backups and off-site backups. See
-    docs/guides/recovery-points.md.
+    docs/operations/recovery.md.
 
     Examples:
         blixard vm recovery-points web1

@@ -38,7 +38,7 @@ _WARNING = (
 _RESTORE_WARNING = (
     _ONLY_VOTER + "The newest change in the backup is from {newest}.\n"
     "The state will catch up with the VMs and volumes on surviving hosts and pools: see\n"
-    "docs/operations/catch-up.md. Most other later changes will be lost.\n"
+    "docs/operations/disaster-recovery.md. Most other later changes will be lost.\n"
     "If any node still has its log, 'blixardd --recover' on that node keeps them.\n"
     + _OTHER_NODES
     + "\nAll API tokens will be revoked, because the backup does not include later revocations.\n"

@@ -136,7 +136,7 @@ def _judge_hearsay(
     return _undecided(
         finding,
         f"{what} of VM {current.name} that may have writes which the copy in use lacks: see "
-        "'Diverged copies' in docs/operations/catch-up.md",
+        "'Diverged copies' in docs/operations/disaster-recovery.md",
     )
 
 

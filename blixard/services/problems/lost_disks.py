@@ -36,7 +36,7 @@ def lost_volumes(facts: Facts) -> Iterator[Problem]:
             remedy = (
                 f"if VM {vm.name} is running, copy the data out of the guest before it stops. "
                 "After a state restore, an undescribed file may exist under another UUID: see "
-                "docs/operations/lost-disks.md"
+                "docs/operations/disaster-recovery.md"
             )
         yield Problem(
             kind=ProblemKind.VOLUME_LOST,

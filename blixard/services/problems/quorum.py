@@ -28,8 +28,8 @@ def no_quorum(facts: Facts) -> Iterator[Problem]:
         summary = f"node {facts.node} was replaced or removed, and is no longer a member"
         detail = facts.membership_refusal
         remedy = (
-            "start no VM here, because the VMs may run elsewhere. Power this host off, or join it "
-            "again: see docs/operations/recovery.md"
+            "start no VM here, because the VMs may run elsewhere. Power this host off: "
+            "see docs/operations/recovery.md"
         )
     elif facts.uses_etcd:
         detail = "etcd does not answer, or no voter is running"

@@ -30,7 +30,8 @@ def misplaced_guests(facts: Facts) -> Iterator[Problem]:
             remedy += f"Once that guest is off, run 'blixard vm start {vm.name}'"
         else:
             remedy += (
-                "That guest's local disks may be the newest: see docs/operations/lost-disks.md"
+                "That guest's local disks may be the newest: see "
+                "docs/operations/disaster-recovery.md"
             )
         yield Problem(
             kind=ProblemKind.GUEST_ON_WRONG_NODE,
@@ -77,6 +78,6 @@ def survivor_advice(facts: Facts, vm: VmRecord) -> str:
         if vm.uuid in observed.misplaced_domains:
             return (
                 f"node {node} has a domain of the VM, whose disks may be newer than any backup: "
-                "see docs/operations/lost-disks.md"
+                "see docs/operations/disaster-recovery.md"
             )
     return ""

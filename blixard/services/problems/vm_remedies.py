@@ -107,7 +107,7 @@ def _for_lost_firmware(facts: Facts, vm: VmRecord) -> str:
         return (
             f"put the file back, or, if the VM has a backup, run '{restore_command(vm)}', which "
             "keeps the disks. Without any copy, vm recreate-disk --firmware-state gives the VM a "
-            "blank firmware state. The paths are in docs/operations/lost-disks.md"
+            "blank firmware state. The paths are in docs/operations/recovery.md"
         )
     remedy = "To keep the disks as they are, use vm backup restore-firmware with a backup ID"
     if command := _recover_command(facts, vm, host_is_off=False):

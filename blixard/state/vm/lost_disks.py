@@ -120,8 +120,8 @@ def require_recorded_volumes(state: ClusterState, vm: VmRecord, open_uuids: Set[
         if volume.report.lost or open_uuids - {known.uuid for known in state.volumes.values()}:
             message = (
                 f"VM {vm.name} cannot be backed up, because its guest does not use the recorded "
-                f"file of volume {volume.name}: see docs/operations/lost-disks.md, section A "
-                "volume under another UUID"
+                f"file of volume {volume.name}: see docs/operations/disaster-recovery.md, "
+                "section A volume under another UUID"
             )
             raise BlixardError(Code.FAILED_PRECONDITION, message, reason=Reason.DISK_LOST)
 

@@ -109,7 +109,10 @@ async def lose_vm_storage(site: Site, blocks: list[str]) -> None:
     for path in (*site.files["db1"], *site.files["web1"]):
         path.unlink()
     await site.cluster.problem("backup_failing", "schedule/often")
-    await run_blocks(site.cluster, *blocks)
+    for name in ("db1", "web1"):
+        await run_blocks(site.cluster, *(block.replace("db1", name) for block in blocks))
+        await site.cluster.follow("vm_disk_lost", f"vm/{name}")
+        await site.cluster.run(f"vm start {name}")
 
 
 async def lose_system_disk(site: Site, blocks: list[str]) -> None:

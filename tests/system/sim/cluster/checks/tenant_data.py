@@ -52,7 +52,7 @@ class TenantData(Check):
             self.world.fail("a tenant uses another's backup", detail)
 
     def forget_transfer(self, uuid: str, former_tenant: str) -> None:
-        """Apply the limit in docs/operations/catch-up.md to the backups of a purged VM."""
+        """Apply the limit in docs/operations/disaster-recovery.md to the backups of a purged VM."""
         for backup in self.world.data.losses.backups.values():
             if backup.uuid == uuid:
                 self._backup_owners[backup.id] = ""
