@@ -23,6 +23,7 @@ from datetime import UTC, datetime
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import Code
 from blixard.model.operation import OperationState
 from blixard.model.pool import DiskLocation
@@ -49,7 +50,12 @@ from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
 from blixard.state.pools import failover as shared
 from blixard.state.pools.replicas import requested_after_failover
-from blixard.state.replay_levels import ACTIVITIES_LEVEL, FAILOVER_CLEANUP_LEVEL, INTEGRITY_LEVEL
+from blixard.state.replay_levels import (
+    ACTIVITIES_LEVEL,
+    FAILOVER_CLEANUP_LEVEL,
+    INTEGRITY_LEVEL,
+    RELEASE_0_20_LEVEL,
+)
 from blixard.state.replication import old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
@@ -167,10 +173,12 @@ def resolve_advice(state: ClusterState, vm: VmRecord) -> str:
         and migration.source == vm.node
         and not unreachable_reason(state, migration.target)
     ):
+        resolve = advise(f"operation resolve {migration.id}", Confirmation.HOST_IS_OFF)
+        if state.level < RELEASE_0_20_LEVEL:
+            resolve = f"blixard operation resolve {migration.id} --host-is-off"
         return (
             f"node {migration.target} has a complete copy of VM {vm.name} from an unfinished "
-            f"migration: blixard operation resolve {migration.id} --host-is-off finishes the "
-            "migration without data loss"
+            f"migration: {resolve} finishes the migration without data loss"
         )
     return ""
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
@@ -21,7 +22,12 @@ from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
-from blixard.state.replay_levels import ACTIVITIES_LEVEL, LOST_DISKS_LEVEL, ROLLBACKS_LEVEL
+from blixard.state.replay_levels import (
+    ACTIVITIES_LEVEL,
+    LOST_DISKS_LEVEL,
+    RELEASE_0_20_LEVEL,
+    ROLLBACKS_LEVEL,
+)
 from blixard.state.tables import vms as vm_table
 from blixard.state.tables.operations import leftover_operation
 from blixard.state.vm import clones, deletion_protection, generation_id, permits
@@ -65,9 +71,12 @@ def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     if not unreachable_reason(state, vm.node):
         return f"node {vm.node} is reachable, so its host is not off"
     if vm.location.is_shared:
+        recover = advise(f"vm recover {vm.name}", Confirmation.HOST_IS_OFF)
+        if state.level < RELEASE_0_20_LEVEL:
+            recover = f"'blixard vm recover {vm.name} --host-is-off'"
         return (
             f"the root disk of VM {vm.name} is on the shared pool {vm.location.pool}: run "
-            f"'blixard vm recover {vm.name} --host-is-off' first, or restore under another name"
+            f"{recover} first, or restore under another name"
         )
     if reason := vm_activities.blocker(state, vm, Action.RESTORE_FENCED) or failover.resolve_advice(
         state, vm

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from blixard.model.advice import Confirmation, advise
 from blixard.model.ha import LeaseState
 from blixard.model.pool import PoolMount, PoolRecord
 from blixard.model.replicated.records import VmRecord
@@ -77,5 +78,5 @@ def lost_lock_advice(state: ClusterState, vm: VmRecord) -> str:
         return ""
     return (
         "if the guest stays paused while its pool is available, the file server has probably "
-        f"revoked its locks: run 'blixard vm restart {vm.name} --force'"
+        f"revoked its locks: run {advise(f'vm restart {vm.name}', Confirmation.POWER_OFF)}"
     )

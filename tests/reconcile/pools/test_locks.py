@@ -174,4 +174,4 @@ async def test_only_a_highly_available_guest_is_restarted_and_only_once(
         await revoke_locks(vm.uuid)
     await wait_running(hosts, second.uuid, PowerAction.RESTART)  # The others were considered too.
     for vm in (plain, first):
-        assert f"vm restart {vm.name} --force" in hosts.state.vms[vm.uuid].report.message
+        assert f"vm restart {vm.name}' (add --force" in hosts.state.vms[vm.uuid].report.message

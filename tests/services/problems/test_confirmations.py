@@ -13,9 +13,8 @@ REPLICATED_TEXTS = {
     "state/backup/restores.py",
     "state/failover.py",
     "state/legacy_messages.py",
-    "state/pools/locks.py",
 }
-"""These texts are results of released rules, which every node must compute alike."""
+"""These files keep the refusals of released feature levels, which never change."""
 
 
 def messages(node: ast.AST) -> Iterator[str]:

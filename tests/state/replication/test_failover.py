@@ -310,7 +310,7 @@ def test_former_source_sets_aside_a_volume_that_stays_on_the_target(state: Clust
 def test_completely_migrated_guest_is_preferred_to_a_replica(state: ClusterState) -> None:
     state = advance_through(told(state, begin(state)), *TO_TARGET[:2])
     state = told(state, step(state, S.SWITCHING, arrived=True), proposer="n2")
-    assert "blixard operation resolve o1 --host-is-off" in failover_error(state)
+    assert "'blixard operation resolve o1' (add --host-is-off" in failover_error(state)
     after = recovered(told(state, c.NoteSilence(node="n2", silent=True)))
     assert sorted(old.node for old in after.old_disks.values()) == ["n1", "n2"]
 
