@@ -85,6 +85,29 @@ async def problem_kinds(cluster: OperatedCluster, subject: str) -> list[str]:
     return [p.kind for p in (await cluster.client.problems()).problems if p.subject == subject]
 
 
+@pytest.mark.parametrize("pooled", [0, 1], ids=["root", "volume"])
+async def test_only_the_rolled_back_disk_is_replaced(cluster: OperatedCluster, pooled: int) -> None:
+    def disks() -> list[Path]:
+        return list(host.context.disk_paths.disks(cluster.vm("db")).values())
+
+    host, options = cluster["node1"], ["--pool fast" * (disk == pooled) for disk in range(2)]
+    await add_pool(cluster)
+    await cluster.run(f"volume create data --size 1MiB {options[1]}")
+    root = "--memory 64MiB --image tiny --disk 2MiB --volume data"
+    await cluster.run(f"vm create db {root} {options[0]}")
+    snapshot = take_snapshot(drive(cluster, "node1"))
+    backed_up = write_texts(disks(), "backed up")
+    await cluster.run("vm backup create db")
+    expected = write_texts(disks(), "newest")
+    expected[pooled] = backed_up[pooled]
+    await host.power_off()
+    roll_back(drive(cluster, "node1"), snapshot)
+    await host.start()
+
+    await cluster.follow("vm_rolled_back", "vm/db")
+    assert [read_text(path) for path in disks()] == expected
+
+
 async def test_newer_copies_survive_a_rolled_back_pool(cluster: OperatedCluster) -> None:
     await cluster.add_hosts("node2")
     await add_pool(cluster)

@@ -284,7 +284,7 @@ async def test_migration_to_a_lost_host_is_ended(cluster: OperatedCluster) -> No
     assert problem.detail in await cluster.run_advice(
         await cluster.problem("vm_unreachable", "vm/web")
     )
-    await cluster.run(problem.detail.partition("run: blixard ")[2])
+    await cluster.run(" ".join(*advised_commands(problem.detail)))
     await cluster.until_cleared(problem)
     await cluster.assert_runs_with("web", data)
 
