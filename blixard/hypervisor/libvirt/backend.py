@@ -207,7 +207,6 @@ class LibvirtBackend:
         self.has_tpm_state = adoption.has_tpm_state
         self.write_tpm_state = adoption.write_tpm_state
         self.export_foreign = adoption.export_foreign
-        self.discard_foreign = adoption.discard_foreign
 
     def _bind_guest_access(self, consoles: ConsoleCalls, agents: LibvirtAgents) -> None:
         self.console = consoles.console

@@ -88,7 +88,9 @@ def old_disk_parts(paths: DiskPaths, old_disk: OldDiskRecord) -> list[Part]:
 
 def described_vm(described: Description | None) -> VmRecord | None:
     """Return the VM of a description, even if the VM was deleted."""
-    return described and (described.deleted.vm if described.deleted else described.vm)
+    if described is None:
+        return None
+    return described.deleted.vm if described.deleted else described.vm
 
 
 def is_protected(data: UnrecordedData, described: Description | None) -> bool:
@@ -161,7 +163,7 @@ async def locked(
             vm = key = selected.data.key
         case OldDiskRecord():
             vm, key = selected.vm, selected.id
-        case UnrecordedData():
+        case _:
             vm = key = selected.uuid or selected.id
     gate = node_ctx.gate
     async with (

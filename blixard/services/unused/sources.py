@@ -142,7 +142,9 @@ async def _entry(node_ctx: NodeContext, finder: Finder, entry: Entry) -> Source:
 def _from_records(node_ctx: NodeContext, uuid: str) -> Description | None:
     """Describe a VM that still has a record, on whichever node the VM is."""
     vm, position = vm_of(node_ctx.state, uuid), node_ctx.guest_ports().descriptions.position()
-    return vm and content.describe(node_ctx.state, vm.node, position, DataRef(DataKind.VM, uuid))
+    if vm is None:
+        return None
+    return content.describe(node_ctx.state, vm.node, position, DataRef(DataKind.VM, uuid))
 
 
 def _of_owner(description: Description | None, tenant: str) -> Description | None:
