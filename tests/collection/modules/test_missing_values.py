@@ -81,6 +81,7 @@ HARMLESS = {
 }
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
+    "ignore_protection "
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction disk_only every exec_timeout fail_fast format full host_address host_is_off include "
     "include_inactive include_witness insecure keep_identity leader limit live moves "

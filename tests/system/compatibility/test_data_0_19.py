@@ -21,6 +21,8 @@ from blixard.model.vm import WaitCondition
 from blixard.reconcile.vm import cloud_init_results
 from tests.conftest import Daemons
 from tests.support.clusters.etcd import Etcd
+from tests.support.clusters.stray_data import listed_trash
+from tests.system.compatibility import work_0_18
 from tests.system.compatibility.test_data import (
     differences,
     start_on_release_data,
@@ -88,3 +90,14 @@ def test_old_hints_name_the_packs_of_each_backup(daemons: Daemons) -> None:
         labels = directory.labels()
         assert len(labels) > 10
         assert all(hints.hinted_packs(directory, label) for label in labels)
+
+
+@pytest.mark.slow
+def test_volume_in_the_old_trash_is_adopted(daemons: Daemons) -> None:
+    daemon, (offset, written) = start_on_release_data(daemons(), V0_19), work_0_18.WRITTEN
+    with Client(daemon.endpoint) as client:
+        (entry,) = listed_trash(client)
+        volume = client.adopt_unused_data(entry.id).volume
+        assert volume and volume.name == "trashed" and not listed_trash(client)
+    disk = DiskContent(Layout(daemon.data_dir).volume(volume.uuid))
+    assert disk.read(offset, len(written)) == written
