@@ -90,7 +90,6 @@ RESOURCE_COMMANDS = {
     "pool list": "shared",
     "security-group show app": "8000-8080",
     "tenant show sales": "transferred",
-    "trash list": "trashed",
     "vm backup restore off --name copy": "copy",
     "vm backup schedule list": "weekly",
     "vm recovery-points checked": "damaged",
