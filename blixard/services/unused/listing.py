@@ -88,6 +88,7 @@ def _deleted_vms(paths: DiskPaths) -> Iterator[UnusedData]:
             delete_command=delete,
             note="the VM is being purged" if deleted.purging else "",
             is_adoptable=bool(adopt),
+            expires_at_ms=deleted.expires_at_ms,
         )
 
 

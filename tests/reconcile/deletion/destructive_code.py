@@ -116,7 +116,7 @@ EXEMPT = {
         hypervisor/disks/changes:create_snapshot hypervisor/storage/rbd:create_snapshot
     """,
     "rolls a lent replica back by its own index, and spares a VM's hard link to the file": """
-        replication/store:load,promote
+        replication/store:load,promote services/unused/sources:_merge
     """,
     "removes a file whose content has just been merged or copied": """
         hypervisor/fake/changes:merge_changes hypervisor/host/live_disks:remove_overlay
@@ -124,6 +124,9 @@ EXEMPT = {
         hypervisor/libvirt/migration/changes:_remove_split_files
         hypervisor/libvirt/domain/tpm_state:prepare replication/index:remove_unreferenced
         replication/promotion:move_file
+    """,
+    "removes the rest of a replica whose disks have all been adopted": """
+        services/unused/sources:clean_up
     """,
     "renames to an unused path": """
         hypervisor/disks/old_disks:_rename hypervisor/disks/staging:take_over

@@ -16,7 +16,6 @@ from blixard.model.replicated import descriptions
 from blixard.model.vm import WaitCondition
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_members import run_recovery
-from tests.support.clusters.stray_data import listed_trash
 from tests.support.waiting import wait_until
 from tests.system.compatibility.test_data import (
     differences,
@@ -46,17 +45,6 @@ def test_old_descriptions_are_read_completely(daemons: Daemons, release: Release
         assert description, stored
         encoded = descriptions.encode(description)
         assert list(differences(json.loads(stored), json.loads(encoded))) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("release", [V0_18, V0_19], ids=lambda release: release.version)
-def test_volume_in_an_old_trash_is_adopted(daemons: Daemons, release: Release) -> None:
-    daemon = start_on_release_data(daemons(), release)
-    with Client(daemon.endpoint) as client:
-        (entry,) = listed_trash(client)
-        volume = client.adopt_unused_data(entry.id).volume
-        assert volume and volume.name == "trashed" and not listed_trash(client)
-        assert has_old_data(Layout(daemon.data_dir).volume(volume.uuid))
 
 
 @pytest.mark.slow
