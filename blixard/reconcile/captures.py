@@ -215,7 +215,8 @@ class CaptureMarkers:
         :param at_ms: with `stop`, the marker of a disk whose age is unknown.
         :param plan: returns the next marker of a disk whose age is known.
         """
-        state, ages = self._state(), {}
+        state = self._state()
+        ages: dict[MarkedDisk, int] = {}
         if (vm := self._local_vm(uuid)) is None or rollbacks.rolled_back_disks(vm):
             return None
         marked = rollbacks.marked_disks(state, vm)
@@ -247,7 +248,8 @@ class CaptureMarkers:
 
     async def _mark_all(self, uuid: str, at_ms: int, *, is_backup: bool) -> None:
         """Mark all disks with the capture's time, which is the age of a copy that has no ages."""
-        state, disks = self._state(), []
+        state = self._state()
+        disks: list[MarkedDisk] = []
         if (vm := self._local_vm(uuid)) is None or rollbacks.rolled_back_disks(vm):
             return
         # The clock may have gone back since the recorded captures.

@@ -16,7 +16,7 @@ from blixard.model.replicated.rollbacks import Marker
 def load(layout: Layout, name: str) -> Marker | None:
     """Return a disk's marker; None if it is missing or damaged, so that the age is unknown."""
     paths = (layout.capture_marker(name), layout.former_capture_marker(name))
-    return max(filter(None, map(_read, paths)), key=lambda marker: marker.age_ms, default=None)
+    return max(filter(None, map(_read, paths)), default=None)
 
 
 def advance(layout: Layout, name: str, marker: Marker, *, in_former_place: bool = False) -> None:

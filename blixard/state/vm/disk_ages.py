@@ -105,7 +105,8 @@ def find_rollback(
     """
     recorded_ms = max((backup.at_ms for backup in vm.recent_backups or ()), default=0)
     unrecorded = [*backups, replica] if replica else backups
-    own, newer = {}, {}
+    own: dict[str, int] = {}
+    newer: dict[str, int] = {}
     for disk, age_ms in ages:
         uuid = disk.ref.uuid
         copy_ms = max(

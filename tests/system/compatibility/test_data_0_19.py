@@ -22,6 +22,7 @@ from blixard.model.vm import WaitCondition
 from blixard.reconcile.vm import cloud_init_results
 from tests.conftest import Daemons
 from tests.support.clusters.etcd import Etcd
+from tests.support.waiting import wait_until
 from tests.system.compatibility.test_data import (
     differences,
     start_on_release_data,
@@ -53,13 +54,9 @@ def test_old_addresses_markers_and_moved_volume_are_usable(
         client.recover_vm("rolled-back", keep_disks=True)
         client.backup_vm("rolled-back")
 
-        # The marker has moved to its disk, and still reveals a rollback.
-        uuid = client.vm("marked").uuid
-        client.backup_vm("marked")
-        assert not data.former_capture_marker(f"vm-{uuid}").exists()
-        marker = data.capture_marker(f"vm-{uuid}")
+        # A missing marker proves nothing, so only a rollback shows that markers are read.
+        marker = data.former_capture_marker(f"vm-{client.vm('marked').uuid}")
         old_marker = marker.read_bytes()
-        content.write(data.root_disk(uuid), offset + len(written), b"newer")
         client.backup_vm("marked")
         marker.write_bytes(old_marker)
         with pytest.raises(BlixardError, match="newer data"):
@@ -70,6 +67,30 @@ def test_old_addresses_markers_and_moved_volume_are_usable(
         client.wait_vm("again", [WaitCondition.DEFINED], timeout_seconds=600.0)
         restored = DiskContent(data.vm(client.vm("again").uuid).disk)
         assert restored.read(offset, len(written)) == written
+
+
+@pytest.mark.slow
+def test_old_marker_moves_to_its_disk_after_the_upgrade(daemons: Daemons) -> None:
+    daemon = start_on_release_data(daemons(), V0_19)
+    data = Layout(daemon.data_dir)
+    with Client(daemon.endpoint) as client:
+        name = f"vm-{client.vm('marked').uuid}"
+        old_marker = data.former_capture_marker(name).read_bytes()
+        for member in client.members().members:
+            if member.name != "n1":  # The upgrade waits for these absent members.
+                client.remove_member(member.name, data_lost=True)
+
+        def backup_moves_marker() -> bool:
+            client.backup_vm("marked")
+            return not data.former_capture_marker(name).exists()
+
+        wait_until(backup_moves_marker, lambda: daemon.log)
+        assert subjects_of(client, "vm_rolled_back") == ["vm/rolled-back"]
+        content.write(data.root_disk(client.vm("marked").uuid), 0, b"newer")
+        client.backup_vm("marked")
+        data.capture_marker(name).write_bytes(old_marker)
+        with pytest.raises(BlixardError, match="newer data"):
+            client.backup_vm("marked")
 
 
 def test_old_cloud_init_results_are_read(daemons: Daemons) -> None:
