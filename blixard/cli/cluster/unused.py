@@ -83,7 +83,9 @@ async def adopt(
     host_is_off: Annotated[
         bool,
         typer.Option(
-            "--host-is-off", help="Confirm that the host that the drive came from is off."
+            "--host-is-off",
+            help="Confirm that the host that the drive came from is off. If it is still running, "
+            "the VM can run twice (split brain).",
         ),
     ] = False,
     dry_run: DryRun = False,
