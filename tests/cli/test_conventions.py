@@ -160,7 +160,9 @@ def test_every_list_can_be_watched() -> None:
     assert [path for path in lists if "--watch" not in flags(COMMANDS[path])] == []
 
 
-def test_a_dry_run_never_asks(performed: list[Any]) -> None:
+def test_a_dry_run_never_asks(performed: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    # Without a cluster, nothing fills in the losses that a question names.
+    monkeypatch.setattr("blixard.cli.base.options._format_prompt", lambda prompt, _: prompt)
     asking = {"vm backup restore": ["web1", "20270131-020000-5f3a9c01", "--replace"]}
     asking["vm cancel-copy"] = ["web1"]
     asking["pool import"] = ["fast", "--old-cluster-is-off"]

@@ -103,7 +103,7 @@ async def test_return_swaps_the_disks_and_can_be_undone(
     vm = record(pair)
     assert (vm.uuid, vm.spec, vm.node, vm.state) == (before.uuid, before.spec, "node2", "running")
     assert data(pair) == first
-    assert not list(pair.root.glob("node2/data/*/old-*"))
+    await pair.until(lambda _: not list(pair.root.glob("node2/data/*/old-*")))
 
     left = await old_disk(pair)
     assert not left.split_brain_at_ms

@@ -88,7 +88,7 @@ async def test_refusal_advises_force_if_the_node_of_the_replica_is_cordoned(pair
     await pair.vm("db", "node1", protect=REPLICATED)
     await lose(pair, "")
     await pair.run("node cordon node2")
-    assert "'blixard vm recover db --force'" in await pair.run("vm recreate-disk db --yes", 1)
+    assert "'blixard vm recover db' (add --force" in await pair.run("vm recreate-disk db --yes", 1)
     await pair.run("vm recover db --force")
 
 
