@@ -162,6 +162,7 @@ FIELD_VALUES: dict[str, Any] = {
 REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "ResyncStateRequest": {"source": "n2"},
     "RebuildVmRequest": {"image": "common:1"},
+    "AdoptUnusedDataRequest": {"spec": VmSpec()},
     "LocateMemberRequest": {"address": "127.0.0.1:1"},
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
@@ -273,7 +274,7 @@ def request_for(method: Method, name: str) -> Value:
     if method.name == "CopyToVm":
         values["path"] = "/a/b"
     if "spec" in fields:
-        image = "" if method.name in {"AdoptVm", "AdoptUnusedData"} else "common"
+        image = "" if method.name == "AdoptVm" else "common"
         values["spec"] = VmSpec(name=name, image=image)
     values |= {key: name for key in ("name", "vm_name") if key in fields}
     if "tenant" in fields and method.service == "QuotaService":
