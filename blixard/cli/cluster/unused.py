@@ -83,7 +83,8 @@ async def adopt(
     host_is_off: Annotated[
         bool,
         typer.Option(
-            "--host-is-off", help="Confirm that the host that the drive came from is off."
+            "--host-is-off",
+            help="Confirm that the drive's former host is off. Otherwise you risk a split brain.",
         ),
     ] = False,
     dry_run: DryRun = False,
