@@ -84,8 +84,7 @@ async def adopt(
         bool,
         typer.Option(
             "--host-is-off",
-            help="Confirm that the host that the drive came from is off. If it is still running, "
-            "the VM can run twice (split brain).",
+            help="Confirm that the drive's former host is off. Otherwise you risk a split brain.",
         ),
     ] = False,
     dry_run: DryRun = False,
