@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.aiokit.pacing import compute, paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
@@ -228,15 +229,8 @@ class CatchUpLoop:
             return None if current and current.standby_on(ports.node) else described
         if point is None:
             return None
-        return StandbyRecord(
-            node=ports.node,
-            checkpoint=point.checkpoint,
-            taken_at_ms=point.taken_at_ms,
-            epoch=point.epoch,
-            size_bytes=described.size_bytes,
-            volumes=point.volumes,
-            pool=described.pool or UNSET,
-        )
+        record = point.as_record(ports.node, described.size_bytes)
+        return replace(record, pool=described.pool or UNSET)
 
     def _undecided(self) -> list[UndecidedData]:
         state = self._ports.state()

@@ -90,7 +90,7 @@ def _pool_inputs(pool: PoolRecord) -> PoolRecord:
 
 def _vm_inputs(vm: VmRecord) -> VmRecord:
     replicas = tuple(
-        replace(replica, checkpoint=str(replica.is_whole), taken_at_ms=0, size_bytes=0)
+        replace(replica, checkpoint=str(replica.is_whole), taken_at_ms=0, size_bytes=0, ages=UNSET)
         for replica in vm.kept_standbys
     )
     return replace(vm, standbys=replicas, recent_backups=UNSET)
