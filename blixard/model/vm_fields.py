@@ -214,6 +214,7 @@ FIELDS: tuple[Field, ...] = (
             "Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version "
             "selects the newest version that belongs to the VM's tenant or is shared, at the time "
             "the VM is created. A missing NAME:VERSION is pulled from the image catalogue. "
+            "For another tenant's image, write TENANT/NAME:VERSION. "
             "A new VM without an image gets an empty root disk, and needs a "
             "disk size and either a CD-ROM or network boot."
         ),
@@ -248,7 +249,8 @@ FIELDS: tuple[Field, ...] = (
         name="memory_mib",
         type=FieldType.INTEGER,
         help=(
-            "Memory of the guest. A change up to max_memory_mib applies to a running guest "
+            "Memory of the guest. The default rises to the minimum that the image asks for. "
+            "A change up to max_memory_mib applies to a running guest "
             "immediately."
         ),
         example="2048",

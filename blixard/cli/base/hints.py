@@ -59,6 +59,8 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         )
     if error.field == "ceph_key":
         return "--ceph-key-file reads the key from a file"
+    if error.field == "allow_unencrypted":
+        return "--allow-unencrypted copies the backups without encryption"
     if error.field == "without_nics":
         return "--without-nics omits the network interfaces"
     if error.reason == Reason.BEST_RECOVERY_POINT:
@@ -84,6 +86,8 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
     if error.reason in _ACCESS_BY_REASON:
         return _ACCESS_BY_REASON[error.reason]
     if error.code is Code.UNAUTHENTICATED:
+        if not any(address.is_tls or address.is_search for address in addresses):
+            return "this endpoint needs no token: unset BLIXARD_TOKEN, and omit --token"
         return _AUTHENTICATION_HINT
     if not isinstance(error, Unreachable):
         return ""  # a daemon responded, so its message already explains the problem

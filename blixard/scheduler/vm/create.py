@@ -21,8 +21,18 @@ from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks, static_addresses
-from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
-from blixard.scheduler.vm.image_requirements import check_cpu_level, requirement_warnings
+from blixard.scheduler.vm.disks import (
+    check_disc_tenants,
+    check_image_available,
+    check_image_tenant,
+    find_image,
+    resolve_media,
+)
+from blixard.scheduler.vm.image_requirements import (
+    check_cpu_level,
+    minimum_memory_mib,
+    requirement_warnings,
+)
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
@@ -46,6 +56,11 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
             field="state",
         )
     image = _root_image(state, desired)
+    if not desired.has_saved_spec:
+        source = state.vm(desired.clone_of)
+        check_disc_tenants(state, desired.spec, source, desired.tenant)
+        if source is None and image is not EMPTY_BASE:
+            check_image_tenant(image, desired.spec.image, "spec.image", desired.tenant)
     spec = _with_defaults(state, desired, image)
     spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)
@@ -195,6 +210,10 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
     if image is EMPTY_BASE and "graphics" not in desired.given:
         filled["graphics"] = Graphics.VNC  # Few installers use the serial console.
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
+    if "memory_mib" not in desired.given and not desired.clone_of and not desired.has_saved_spec:
+        minimum = minimum_memory_mib(image)
+        minimum = min(minimum, spec.max_memory_mib or minimum)
+        spec = replace(spec, memory_mib=max(spec.memory_mib, minimum))
     disks = spec.disks if "disks" in desired.given else ()
     wanted = spec.nics or (() if "nics" in desired.given else (NicSpec(),))
     return replace(

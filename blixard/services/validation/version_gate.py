@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.requests.offsite import SetOffsiteCopyRequest
 from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.sparse_json import given_fields
 from blixard.schema.methods import Method
@@ -25,6 +26,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RestoreVmRequest: frozenset({"discard_disks"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
+    SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 
