@@ -57,7 +57,8 @@ def user_data(node: InProcessNode, name: str = "web1") -> str:
 
 def own_files(node: InProcessNode) -> set[str]:
     """Return the names in the directories of VMs and volumes, except the recorded old disks."""
-    names = {path.name for kind in ("vms", "volumes") for path in (node.root / kind).iterdir()}
+    paths = (path for kind in ("vms", "volumes") for path in (node.root / kind).iterdir())
+    names = {path.name for path in paths if path.suffix != ".age"}
     return names - {f"old-{key}" for key in node.state.old_disks}
 
 

@@ -116,6 +116,7 @@ class VmLoops:
             watch=node.consensus.watch,
             read_index=node.consensus.read_index,
             propose=node.propose,
+            now_ms=node.clocks.now_ms,
             files=layout.vm,
             images=image_replicas,
             streams=self._streams,
@@ -258,7 +259,6 @@ class VmLoops:
             descriptions=ports.descriptions,
             captures=ports.captures,
             find_lost_disks=self._vms.find_lost_disks,
-            merge_replica=ports.replicas.merge,
         )
 
     def start(self) -> None:

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import structlog
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.aiokit.pacing import compute, paced_in_background
 from blixard.aiokit.supervision import spawn_restarting
@@ -118,11 +119,13 @@ class CatchUpLoop:
         await self._scan_pools(only_shared=True)
         undecided = await self._settle(findings)
         await self._scan_pools()
+        state, is_new = ports.state(), all(each.ref.kind is not DataKind.NODE for each in findings)
+        # In a paused recovery, `restore-vms` starts the VMs, once it has restored their disks.
+        is_paused = state.restore_pause is not None and needs_scan(state, ports.node)
+        if is_new and not is_paused and state.vms_by_node.get(ports.node):
+            await self._on_reinstalled()
         if not needs_scan(ports.state(), ports.node):
             # After a mere join, the state already has the desired power and the replicas.
-            is_new = not any(finding.ref.kind is DataKind.NODE for finding in findings)
-            if is_new and ports.state().vms_by_node.get(ports.node):
-                await self._on_reinstalled()
             await self._commit(FinishScan(undecided=undecided))
             return
         refs = {data.ref for data in undecided}
@@ -228,15 +231,8 @@ class CatchUpLoop:
             return None if current and current.standby_on(ports.node) else described
         if point is None:
             return None
-        return StandbyRecord(
-            node=ports.node,
-            checkpoint=point.checkpoint,
-            taken_at_ms=point.taken_at_ms,
-            epoch=point.epoch,
-            size_bytes=described.size_bytes,
-            volumes=point.volumes,
-            pool=described.pool or UNSET,
-        )
+        record = point.as_record(ports.node, described.size_bytes)
+        return replace(record, pool=described.pool or UNSET)
 
     def _undecided(self) -> list[UndecidedData]:
         state = self._ports.state()

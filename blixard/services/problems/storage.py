@@ -12,6 +12,7 @@ from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.tenant import SHARED
+from blixard.model.unused_data import HAS_DRIVE_OF
 from blixard.model.vm_recovery import OldDiskCause, OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
@@ -23,7 +24,7 @@ from blixard.state.replication.last_copies import disks_at_risk_reason, is_neede
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
 from blixard.state.replication.split_brains import TWO_WRITERS
-from blixard.state.vm import empty_pools
+from blixard.state.vm import empty_pools, volume_moves
 
 FREE_SPACE_MIN = 0.1
 
@@ -65,12 +66,17 @@ def _empty(
     name, storage = pool.spec.name, "export" if pool.spec.shared else "drive"
     commands = dict.fromkeys(f"'{empty_pools.accept_command(pool, node)}'" for node in nodes)
     has_disks = any((name, node) in in_use for node in nodes)
+    drives = (
+        f"on {node}, {problem.partition('. ')[0]}, whose disks are listed as unused once accepted"
+        for node in nodes
+        if HAS_DRIVE_OF in (problem := disks.problem_on(pool, node))
+    )
     yield Problem(
         kind=ProblemKind.POOL_EMPTY,
         subject=f"pool/{name}",
         severity=Severity.CRITICAL if has_disks else Severity.WARNING,
         summary=f"pool {name} is empty on {join_names(nodes)}",
-        detail=f"{pool.spec.path} does not contain the pool's files",
+        detail="; ".join((f"{pool.spec.path} does not contain the pool's files", *drives)),
         remedy=facts.privileged(
             f"if the pool's file system still exists, mount it. If the {storage} was replaced, run "
             f"{' and '.join(commands)}, which records the disks that were there as lost"
@@ -264,3 +270,28 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
             f"instead, recover the VM with --old-disk {disk.id}"
         )
     return remedy
+
+
+def failed_volume_moves(facts: Facts) -> Iterator[Problem]:
+    """Report the detached volumes that have failed to move to another node or pool."""
+    for name, volume in facts.state.volumes.items():
+        if volume.deleting or name in facts.state.vms_by_volume:
+            continue
+        if (move := volume_moves.pending_move(facts.state, volume)) and move.error:
+            detail = volume_moves.describe(volume)
+            remedy = f"remove the cause, or cancel the move by moving the volume to {volume.node}"
+        elif disks.move_error(disk := disks.volume_disk(volume)):
+            detail = disks.describe_move(disk)
+            remedy = "remove the cause and repeat the change, or restore the previous pool"
+        else:
+            continue
+        yield Problem(
+            kind=ProblemKind.VOLUME_MOVE_FAILED,
+            subject=f"volume/{name}",
+            severity=Severity.WARNING,
+            summary=f"volume {name} has failed to move",
+            detail=detail,
+            remedy=remedy,
+            node=volume.node,
+            tenant=volume.owner,
+        )

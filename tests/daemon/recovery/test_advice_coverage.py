@@ -53,6 +53,7 @@ WITHOUT_COMMANDS = {
     "replica_damaged",
     "vm_change_failed",
     "vm_image_unavailable",
+    "volume_move_failed",
 }
 
 

@@ -61,3 +61,18 @@ async def test_unusable_policy_is_replaced_by_a_long_one(cluster: OperatedCluste
         with pytest.raises(BlixardError, match="by policy old"):
             await admin.create_volume("db499", 1 << 20)
         await admin.create_volume("db500", 1 << 20)
+
+
+@pytest.mark.parametrize("method", ["TrashService/PurgeTrash", "VmService/PurgeDeletedVm"])
+async def test_unused_data_is_no_way_around_a_stored_policy(
+    cluster: OperatedCluster, method: str
+) -> None:
+    await cluster.client.set_vm_retention(3600)
+    await cluster.add_vm("db")
+    uuid = cluster.vm("db").uuid
+    await cluster.run("vm delete db --force")
+    await store_unchecked(cluster, f'forbid (principal, action == Action::"{method}", resource);')
+    async with await admin_client(cluster) as admin:
+        assert [entry.id for entry in (await admin.unused_data()).entries] == [uuid]
+        with pytest.raises(BlixardError, match="by policy old"):
+            await admin.delete_unused_data(uuid)

@@ -192,9 +192,8 @@ def test_newest_reachable_replica_is_chosen_by_default(state: ClusterState) -> N
         "an older replica is never implied"
     )
     assert failover_error(state, node="n1").endswith("choose from n3, n2")
-    assert failover_error(with_vm(state, standbys=(StandbyRecord(node="n2"),))).endswith(
-        "blixard vm backup restore web1 --replace --host-is-off"
-    )
+    without_replica = failover_error(with_vm(state, standbys=(StandbyRecord(node="n2"),)))
+    assert "'blixard vm backup restore web1 --replace --start' (add --host-is" in without_replica
 
 
 def test_replica_is_current_if_the_vm_has_been_stopped_since(state: ClusterState) -> None:
@@ -311,7 +310,7 @@ def test_former_source_sets_aside_a_volume_that_stays_on_the_target(state: Clust
 def test_completely_migrated_guest_is_preferred_to_a_replica(state: ClusterState) -> None:
     state = advance_through(told(state, begin(state)), *TO_TARGET[:2])
     state = told(state, step(state, S.SWITCHING, arrived=True), proposer="n2")
-    assert "blixard operation resolve o1 --host-is-off" in failover_error(state)
+    assert "'blixard operation resolve o1' (add --host-is-off" in failover_error(state)
     after = recovered(told(state, c.NoteSilence(node="n2", silent=True)))
     assert sorted(old.node for old in after.old_disks.values()) == ["n1", "n2"]
 

@@ -91,6 +91,7 @@ async def _surviving_voter(
         run_workload_0_16(old_version, "fill", voter.endpoint, str(timeless.SECONDS))
         run_workload_0_17(old_version, "fill", *target, str(root / "nas"))
         run_workload_0_18(old_version, "fill", *target)
+        run_workload_0_18(old_version, "trash", *target)
         run_workload_0_19(old_version, "fill", *target, str(root / "pools"))
         link = run_workload_0_13(old_version, "sign-in", voter.endpoint).strip()
         (voter.data_dir / "session").write_text(redeem(voter, link)["token"])

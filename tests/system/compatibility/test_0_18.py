@@ -48,15 +48,14 @@ def test_old_descriptions_are_read_completely(daemons: Daemons, release: Release
 
 
 @pytest.mark.slow
-def test_old_trash_lock_and_former_root_disk_are_usable(daemons: Daemons) -> None:
+def test_old_lock_and_former_root_disk_are_usable(daemons: Daemons) -> None:
     daemon = start_on_release_data(daemons(), V0_18)
     before = json.loads((daemon.data_dir / "seen-0.18.json").read_text())
     assert all(before.values())
+    before.pop("trash", None)
     del before["old_disks"][0]["paths"]  # The log names the directory in which the release ran.
     with Client(daemon.endpoint) as client:
         assert list(differences(before, describe(client))) == []
-        restored = client.restore_from_trash(before["trash"][0]["id"]).entry
-        assert restored and has_old_data(Path(*restored.paths))
 
         with pytest.raises(BlixardError, match=LOCK_OWNER):
             client.acquire_maintenance_lock("bob")

@@ -14,6 +14,7 @@ from blixard.backups.keys import load_cipher
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.server import serve
 from blixard.client.blocking import Client
+from blixard.hypervisor.fake import content
 from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
@@ -21,6 +22,9 @@ from blixard.model.vm import WaitCondition
 from blixard.reconcile.vm import cloud_init_results
 from tests.conftest import Daemons
 from tests.support.clusters.etcd import Etcd
+from tests.support.clusters.stray_data import listed_trash
+from tests.support.waiting import wait_until
+from tests.system.compatibility import work_0_18
 from tests.system.compatibility.test_data import (
     differences,
     start_on_release_data,
@@ -52,8 +56,8 @@ def test_old_addresses_markers_and_moved_volume_are_usable(
         client.recover_vm("rolled-back", keep_disks=True)
         client.backup_vm("rolled-back")
 
-        # An unreadable marker proves nothing, so only a rollback shows that markers are read.
-        marker = data.capture_marker(f"vm-{client.vm('marked').uuid}")
+        # A missing marker proves nothing, so only a rollback shows that markers are read.
+        marker = data.former_capture_marker(f"vm-{client.vm('marked').uuid}")
         old_marker = marker.read_bytes()
         client.backup_vm("marked")
         marker.write_bytes(old_marker)
@@ -65,6 +69,30 @@ def test_old_addresses_markers_and_moved_volume_are_usable(
         client.wait_vm("again", [WaitCondition.DEFINED], timeout_seconds=600.0)
         restored = DiskContent(data.vm(client.vm("again").uuid).disk)
         assert restored.read(offset, len(written)) == written
+
+
+@pytest.mark.slow
+def test_old_marker_moves_to_its_disk_after_the_upgrade(daemons: Daemons) -> None:
+    daemon = start_on_release_data(daemons(), V0_19)
+    data = Layout(daemon.data_dir)
+    with Client(daemon.endpoint) as client:
+        name = f"vm-{client.vm('marked').uuid}"
+        old_marker = data.former_capture_marker(name).read_bytes()
+        for member in client.members().members:
+            if member.name != "n1":  # The upgrade waits for these absent members.
+                client.remove_member(member.name, data_lost=True)
+
+        def backup_moves_marker() -> bool:
+            client.backup_vm("marked")
+            return not data.former_capture_marker(name).exists()
+
+        wait_until(backup_moves_marker, lambda: daemon.log)
+        assert subjects_of(client, "vm_rolled_back") == ["vm/rolled-back"]
+        content.write(data.root_disk(client.vm("marked").uuid), 0, b"newer")
+        client.backup_vm("marked")
+        data.capture_marker(name).write_bytes(old_marker)
+        with pytest.raises(BlixardError, match="newer data"):
+            client.backup_vm("marked")
 
 
 def test_old_cloud_init_results_are_read(daemons: Daemons) -> None:
@@ -88,3 +116,14 @@ def test_old_hints_name_the_packs_of_each_backup(daemons: Daemons) -> None:
         labels = directory.labels()
         assert len(labels) > 10
         assert all(hints.hinted_packs(directory, label) for label in labels)
+
+
+@pytest.mark.slow
+def test_volume_in_the_old_trash_is_adopted(daemons: Daemons) -> None:
+    daemon, (offset, written) = start_on_release_data(daemons(), V0_19), work_0_18.WRITTEN
+    with Client(daemon.endpoint) as client:
+        (entry,) = listed_trash(client)
+        volume = client.adopt_unused_data(entry.id).volume
+        assert volume and volume.name == "trashed" and not listed_trash(client)
+    disk = DiskContent(Layout(daemon.data_dir).volume(volume.uuid))
+    assert disk.read(offset, len(written)) == written

@@ -35,9 +35,7 @@ def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def adopt(client: Client, params: dict, check_mode: bool) -> dict:
-    """Create a VM from a domain unless the name is taken, or discard a leftover domain."""
-    if params["state"] == "discarded":
-        return _discard(client, params["domain"], check_mode)
+    """Create a VM from a domain unless the name is taken."""
     fields = dict(_size_fields(params), **({"pool": params["pool"]} if params["pool"] else {}))
     request = {"domain": params["domain"], "spec": dict(fields, name=params["name"]), "update_mask": list(fields)}
     request.update(live=params["live"], dry_run=check_mode)
@@ -79,16 +77,6 @@ def _is_uncompressed_tar(path: str) -> bool:
 
 def _find_domain(client: Client, name: str) -> dict | None:
     return next(iter(list_domains(client, {"name": name})["domains"]), None)
-
-
-def _discard(client: Client, name: str, check_mode: bool) -> dict:
-    domain = _find_domain(client, name)
-    if domain and not domain["left_over"]:
-        message = f"{name} was not created by Blixard, so Blixard does not remove it: use virsh undefine"
-        raise ApiError("failed_precondition", message, field="domain")
-    if domain and not check_mode:
-        client.call("VmService/DiscardForeignDomain", {"domain": name})
-    return dict(change_result(f"domain {name}", domain, None, check_mode), vm=None)
 
 
 def _size_fields(params: dict) -> dict:
