@@ -153,7 +153,6 @@ class PoolLoop:
                 wakeup.clear()
                 try:
                     if await self._examine(name, new_token, tester):
-                        new_token = secrets.token_hex(16)  # Each drive needs its own token.
                         for error in await failover_files.save_all(name):
                             _log.warning("failed to save a VM's files in its pool", error=error)
                 except BlixardError as error:
