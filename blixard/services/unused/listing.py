@@ -117,6 +117,7 @@ def _old_disks(paths: DiskPaths) -> Iterator[UnusedData]:
             paths=disk.paths,
             size_bytes=disk.size_bytes,
             origin=describe_origin(disk),
+            expires_at_ms=disk.expires_at_ms,
             restore_command=restore,
             delete_command=delete,
             note=note,

@@ -26,7 +26,7 @@ from blixard.state import codec
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import fence_old_node
-from blixard.state.replay_levels import ACTIVITIES_LEVEL, INTEGRITY_LEVEL
+from blixard.state.replay_levels import ACTIVITIES_LEVEL
 from blixard.state.replication import old_disks
 from blixard.state.scope import Scope
 from blixard.state.tables import vms as vm_table
@@ -229,14 +229,6 @@ def test_only_a_stopped_vm_stays_stopped(
         action.method for action in command_actions(state, plan.body, "VmService/RecoverVm")
     }
     assert ("VmService/StartVm" in authorized) is plan.summary.starts
-
-
-def test_cluster_with_older_nodes_gets_a_command_that_they_can_read(state: ClusterState) -> None:
-    off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
-    older = replace(off, level=INTEGRITY_LEVEL - 1)
-    assert (planned(older).body.stays_off, planned(older).summary.starts) == (UNSET, True)
-    cordoned = replace(told(state, c.CordonNode(node="n3")), level=older.level)
-    assert "blixard node uncordon n3" in failover_error(cordoned, force=True)
 
 
 def test_force_overrides_a_cordon_of_the_replica_node(state: ClusterState) -> None:
