@@ -14,7 +14,7 @@ from typing import NamedTuple
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host import live_disks, streaming_disk
 from blixard.hypervisor.host.files import file_errors, make_directory, remove_directory
-from blixard.hypervisor.host.layout import Layout, VmFiles
+from blixard.hypervisor.host.layout import Layout, VmFiles, marker_path
 from blixard.model.errors import BlixardError, Code
 
 _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
@@ -57,6 +57,7 @@ def set_aside(
 
 
 def _set_volume_aside(path: Path, kept: Path) -> None:
+    marker_path(path).unlink(missing_ok=True)  # An old disk has its time in its description.
     live_disks.withdraw_unmerged(path)
     of_live_copy = (live_disks.draft_path, live_disks.overlay_path)
     for source, destination in ((path, kept), *((file(path), file(kept)) for file in of_live_copy)):
