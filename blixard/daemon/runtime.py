@@ -247,7 +247,7 @@ class NodeRuntime:
             self.node_ctx,
             metrics=node.metrics,
             readiness=lambda: (
-                joint_upgrade_reason(node.state)
+                joint_upgrade_reason(node.state, name)
                 or node.not_ready_reason
                 or node.engine.follow_error
             ),

@@ -213,7 +213,7 @@ class Daemon:
         self._startup_gate.serve(peers.build_router(runtime.pipeline))
         self._listeners.serve_sign_in(make_sign_in(self.settings, runtime.pipeline))
         renewer.start()
-        if reason := joint_upgrade_reason(node.state):
+        if reason := joint_upgrade_reason(node.state, self.settings.node.name):
             _log.info("waiting for the upgrade of all members", reason=reason)
             node.not_ready_reason = "waiting for the upgrade of all members"
             await runtime.wait_for_joint_upgrade(self._open_backend)

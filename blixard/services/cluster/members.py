@@ -30,6 +30,7 @@ from blixard.services.replication.last_copies import (
 )
 from blixard.services.views.members import member_views
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import is_too_old_to_serve
 from blixard.state.nodes import removal
 
 QUORUM_WAIT_SECONDS = 3.0
@@ -109,6 +110,7 @@ class MemberService:
         Raft configuration at that point, the cluster could lose quorum.
         """
         if ctx.stored_outcome() is None and not request.data_lost:
+            _check_removal_during_joint_upgrade(ctx.node_ctx.state, request.name)
             await check_before_removal(ctx.node_ctx, request.name)
             check_lost_node_has_no_vms(ctx.node_ctx.state, request.name)
         if request.dry_run:
@@ -202,6 +204,18 @@ class MemberService:
         except BlixardError as error:
             return r.LocateMemberReply(error=error.message)
         return r.LocateMemberReply()
+
+
+def _check_removal_during_joint_upgrade(state: ClusterState, name: str) -> None:
+    """The usual refusal advises a drain or a recovery, which a waiting cluster does not serve."""
+    if is_too_old_to_serve(state) and (loss := removal.describe_data_loss(state, name)):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"only {name} has {loss}. Start the new version on {name}. If its host is lost, return "
+            "the other hosts to the former version, and recover the VMs there: see "
+            "docs/getting-started/upgrade.md. Otherwise confirm that the data is lost",
+            field="data_lost",
+        )
 
 
 def _removal_commands(state: ClusterState, request: r.RemoveMemberRequest) -> tuple[c.Body, ...]:

@@ -45,21 +45,29 @@ SERVED_DURING_JOINT_UPGRADE = frozenset(
         "MemberService/LocateMember",
         "MemberService/RemoveMember",
         "MemberService/RenewMemberCertificate",
+        "NodeService/EnterCluster",
+        "NodeService/LeaveCluster",
         "NodeService/ListNodes",
         "OperationService/CheckVmDisks",
         "VmService/ListVms",
     }
 )
-"""What an operator needs to find and remove a dead member, and what the nodes need to meet."""
+"""What an operator needs to find, remove and rejoin a member, and what the nodes need to meet."""
 
 
-def joint_upgrade_reason(state: ClusterState) -> str:
+def joint_upgrade_reason(state: ClusterState, node: str) -> str:
     """Return what a node waits for if its state is too old to serve, or ''."""
     if not is_too_old_to_serve(state):
         return ""
     names = nodes_to_upgrade(state)
     if not names:
         return "finishing the upgrade from a version before 0.19.0"
+    if node in names or (state.members and node not in state.members):
+        return (
+            "the upgrade from a version before 0.19.0 needs a quorum: start blixardd on the other "
+            f"members. If the cluster has removed {node}, run 'blixard cluster join' here, with a "
+            "new token from 'blixard cluster token create'"
+        )
     lost = names[0] if len(names) == 1 else "NAME"
     remedy = f"If a host is lost for good, run 'blixard cluster remove {lost}'"
     if any(state.vms_by_node.get(name) for name in names):

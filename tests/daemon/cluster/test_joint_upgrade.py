@@ -11,6 +11,7 @@ import pytest
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake.store import FakeStore
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.operated import Host, OperatedCluster
 from tests.support.tasks import start_task
 
@@ -33,13 +34,17 @@ def older_version() -> Iterator[None]:
 
 
 @asynccontextmanager
-async def upgraded_without_node3(cluster: OperatedCluster) -> AsyncIterator[list[asyncio.Task]]:
+async def upgraded_without_node3(
+    cluster: OperatedCluster, vms_on_node3: tuple[str, ...] = ()
+) -> AsyncIterator[list[asyncio.Task]]:
     """Yield the starts of node1 and node2. The VM db runs on node1, with its replica on node3."""
     with older_version():
         await cluster.open()
         await cluster.add_hosts("node3")
         await cluster.add_vm("db")
         await cluster.replicate("db")
+        for name in vms_on_node3:
+            await cluster.add_vm(name, node="node3")
         await cluster.add_hosts("node2")
         assert cluster.state.level == OLD_LEVEL
         for name in ("node3", "node2", "node1"):
@@ -74,6 +79,35 @@ async def test_the_advised_removal_of_a_dead_member_finishes_the_upgrade(
     assert cluster.state.level == c.FEATURE_LEVEL
     assert (cluster.vm("db").power_generation, cluster.vm("db").report.state) == (1, "running")
     await cluster.run("vm stop db")
+
+
+async def test_a_removed_member_joins_again_with_the_new_version(
+    new_cluster: OperatedCluster,
+) -> None:
+    cluster = new_cluster
+    async with upgraded_without_node3(cluster) as starts:
+        await cluster.run("cluster remove node3")
+        await asyncio.gather(*starts)
+    start = start_task(cluster["node3"].start())
+
+    async def advises_to_join() -> bool:
+        return "blixard cluster join" in await cluster.run("status", node="node3", code=None)
+
+    await cluster.until(advises_to_join)
+    await cluster.join("node3", MemberRole.LEARNER)
+    start.cancel()
+    await asyncio.wait([start])
+    assert cluster["node3"].context.state.level == c.FEATURE_LEVEL
+
+
+async def test_a_dead_member_with_a_vm_is_not_removed_without_the_safe_advice(
+    new_cluster: OperatedCluster,
+) -> None:
+    async with upgraded_without_node3(new_cluster, vms_on_node3=("web",)):
+        refusal = await new_cluster.run("cluster remove node3", code=1)
+    assert "only node3 has the VMs web" in refusal
+    assert "return the other hosts to the former version" in refusal
+    assert "drain" not in refusal
 
 
 async def test_the_upgrade_finishes_when_the_last_member_starts(
