@@ -173,9 +173,13 @@ def resolve_advice(state: ClusterState, vm: VmRecord) -> str:
         and migration.source == vm.node
         and not unreachable_reason(state, migration.target)
     ):
+        if state.level < RELEASE_0_20_LEVEL:  # The refusals of a released level are stored.
+            return (
+                f"node {migration.target} has a complete copy of VM {vm.name} from an unfinished "
+                f"migration: blixard operation resolve {migration.id} --host-is-off finishes the "
+                "migration without data loss"
+            )
         resolve = advise(f"operation resolve {migration.id}", Confirmation.HOST_IS_OFF)
-        if state.level < RELEASE_0_20_LEVEL:
-            resolve = f"blixard operation resolve {migration.id} --host-is-off"
         return (
             f"node {migration.target} has a complete copy of VM {vm.name} from an unfinished "
             f"migration: {resolve} finishes the migration without data loss"

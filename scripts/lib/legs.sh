@@ -18,6 +18,7 @@ leg() {
     read_child_ticks
     if [ "$status" -ne 0 ]; then result=FAILED; fi
     LEGS+=("$result $((SECONDS - started)) $(((CHILD_TICKS - ticks) / $(getconf CLK_TCK))) $name")
+    # shellcheck disable=SC2034 # read by the scripts that source this file
     LEG_STATUS=$status
 }
 

@@ -17,7 +17,6 @@ from blixard.hypervisor.host.files import file_errors, make_directory, remove_di
 from blixard.hypervisor.host.layout import (
     DiskLayout,
     Layout,
-    RbdLayout,
     VmFiles,
     is_file,
     marker_path,
@@ -100,10 +99,7 @@ class ReturningDisk(NamedTuple):
 
 def kept_path(layout: DiskLayout, key: str, volume: str) -> Path:
     """Return the path that `set_aside` gives to a volume, or to the root disk if `volume` is ''."""
-    if isinstance(layout, RbdLayout):
-        return layout.volume(f"old-{key}-{volume}") if volume else layout.root_disk(f"old-{key}")
-    vm_directory, volume_directory = layout.old_disk_directories(key)
-    return volume_directory / f"{volume}.qcow2" if volume else VmFiles(vm_directory).disk
+    return layout.old_disk(key, volume)
 
 
 def put_back(

@@ -337,6 +337,11 @@ class Layout:
         """Return the directories for the files and the volumes that a failed-over VM left here."""
         return self.vms / f"old-{key}", self.volumes / f"old-{key}"
 
+    def old_disk(self, key: str, volume: str) -> Path:
+        """Return the path of a volume of an old disk, or of its root disk if `volume` is ''."""
+        vm_directory, volume_directory = self.old_disk_directories(key)
+        return volume_directory / f"{volume}.qcow2" if volume else VmFiles(vm_directory).disk
+
 
 class RbdLayout(NamedTuple):
     """The paths of the disks in an RBD pool. No I/O."""
@@ -351,6 +356,10 @@ class RbdLayout(NamedTuple):
     def volume(self, uuid: str) -> Path:
         """Return the path of a volume."""
         return Path(RbdName(self.ceph_pool, self.pool_id, rbd_names.VOLUME, uuid).path)
+
+    def old_disk(self, key: str, volume: str) -> Path:
+        """Return the path of a volume of an old disk, or of its root disk if `volume` is ''."""
+        return self.volume(f"old-{key}-{volume}") if volume else self.root_disk(f"old-{key}")
 
 
 DiskLayout = Layout | RbdLayout

@@ -36,7 +36,8 @@ def test_every_module_with_a_tenant_is_covered() -> None:
     # The tenant is the key of a quota, and a part of the key of a deleted VM.
     # An orphaned disk is identified by its UUID, and has no tenant.
     # A device class has several tenants: see test_devices.py.
-    others = {"token", "quota", "deleted_vm", "unused_data", "device_class"}
+    # A return to an old disk names the tenant that gets the disk's data.
+    others = {"token", "quota", "deleted_vm", "unused_data", "device_class", "vm_recover"}
     assert modules == {*DELETING, *CREATING, *others}
 
 

@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 MODULES_NOT_RUN = {
     "needs a copy in progress": "vm_live_copy",
     "needs a lost host or disk": "vm_recover old_disk vm_recreate_disk",
-    "needs data that the records do not account for": "trash unused_data pool_import",
+    "needs data that the records do not account for": "unused_data pool_import",
     "needs a replaced drive": "pool_accept_empty",
     "needs an operation that stays in progress": "operation operation_wait",
     "needs a libvirt domain that Blixard does not manage": "vm_adopt",

@@ -24,10 +24,11 @@ POOL_SETTINGS = {
     "services/pools/service.py": 5,
     "services/validation/ceph.py": 1,
     "services/validation/pools.py": 1,
-    "services/validation/version_gate.py": 1,
     "state/pools/records.py": 1,
 }
-"""The only checks above the hypervisor. They validate, store or show a pool's own settings."""
+"""Checks above the hypervisor that validate, store or show a pool's own settings."""
+IMAGE_NAMES = {"reconcile/unused/finder.py": 2, "state/replication/old_disk_contents.py": 1}
+"""The only other checks above the hypervisor. They read a disk's role from an RBD image's name."""
 HYPERVISOR = {
     "hypervisor/disks": 4,
     "hypervisor/fake": 17,
@@ -46,7 +47,7 @@ def test_checks_for_rbd_outside_the_drivers_do_not_grow() -> None:
         area = "/".join(name.split("/")[:2]) if name.startswith("hypervisor/") else name
         code = (line for line in text.splitlines() if not line.startswith("from "))
         found[area] += sum(bool(RBD_CHECK.search(line)) for line in code)
-    assert dict(+found) == POOL_SETTINGS | HYPERVISOR, (
+    assert dict(+found) == POOL_SETTINGS | IMAGE_NAMES | HYPERVISOR, (
         "Use a capability or a call of the driver instead of a new check. "
         "If you have removed a check, lower its count."
     )

@@ -17,7 +17,7 @@ from blixard.model.vm_fields import BY_NAME, FIELDS, FieldType
 LOOK_ALIKES = ["wеb", "ｗeb", "web\N{ZERO WIDTH SPACE}", "wéb", "web\u0301", "web١", "ᴡeb", "ﬁ"]
 UNSAFE = [
     "../etc",
-    "a/b",
+    "a/b/c",
     "a\0b",
     "a\nb",
     "a b",

@@ -37,6 +37,7 @@ BOUND: tuple[Any, ...] = (
     r.DeletePoolRequest(name="a"),
 )
 EXEMPT = {
+    "the tenant that gets the data of an old disk": "RecoverVm",
     "the tenant selects the deleted VM": "UndeleteVm PurgeDeletedVm",
     "creates a resource": "CreateVm CloneVm ImportVm AdoptVm AdoptUnusedData CreateVolume "
     "RestoreVmDisk",

@@ -374,6 +374,7 @@ async def test_another_tenants_image_must_be_named_with_its_tenant(node: InProce
     for image in ("only:1", "acme/only:1"):
         assert not (await node.apply("root", image=image)).changed
         assert not (await node.apply("disc", cdrom=image)).changed
+    await node.apply("from-default", image="tiny:1", tenant="acme")
     await node.apply("hash", image=f"sha256:{node.state.images['only:1'].sha256}")
     with pytest.raises(BlixardError, match="there is no image acme/only:1"):
         request = r.CreateVmRequest(spec=VmSpec(name="theirs", image="acme/only:1"))

@@ -45,7 +45,7 @@ UPDATES = [
     method
     for method in METHODS
     if {"spec", "update_mask"} <= set(method.request.__struct_fields__)
-    and method.name not in {"AdoptVm", "CloneVm"}  # these only create
+    and method.name not in {"AdoptUnusedData", "AdoptVm", "CloneVm"}  # these only create
 ]
 
 

@@ -163,7 +163,10 @@ async def test_a_backup_is_restored_into_its_pool(
     await backups.restore(node, backup=backup.id, new_name=new_name, replace=not new_name)
     await wait_in_pool(node, "fast", new_name or "web1")
     expected = {*files(node), *files(node, new_name or "web1")}
-    assert {*(node.root / "fast").rglob("*.qcow2")} == expected
+    old_disks = node.state.old_disks.values()
+    assert len(old_disks) == (0 if new_name else 1)
+    kept = {Path(path) for old_disk in old_disks for path in old_disk.paths}
+    assert {*(node.root / "fast").rglob("*.qcow2")} == expected | kept
     assert list((node.root / "vms").rglob("*.qcow2")) == []
 
 

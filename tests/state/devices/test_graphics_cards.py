@@ -83,9 +83,8 @@ def test_older_vms_keep_functions_that_they_hold_separately(
     assert [address for name in holders for address in cluster.addresses(name)] == ADDRESSES
 
 
-@pytest.mark.parametrize(("level", "is_linked"), [(21, False), (22, True)])
-async def test_link_is_reported_only_if_all_nodes_can_read_it(level: int, is_linked: bool) -> None:
-    state, reports = replace(DeviceCluster().state, level=level), []
+async def test_link_is_reported() -> None:
+    state, reports = DeviceCluster().state, []
 
     async def host_devices() -> tuple[HostDevice, ...]:
         return CARD
@@ -97,4 +96,4 @@ async def test_link_is_reported_only_if_all_nodes_can_read_it(level: int, is_lin
     await report_devices(
         SimpleNamespace(node="n1", state=lambda: state, backend=backend, propose=propose)
     )
-    assert reports == [split_card(1, is_linked=is_linked)]
+    assert reports == [split_card(1, is_linked=True)]

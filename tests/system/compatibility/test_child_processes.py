@@ -184,4 +184,5 @@ def test_this_file_covers_every_child_program() -> None:
         *("hypervisor/ceph/read_process", "hypervisor/host/lock_process"),
         "hypervisor/host/send_queue_process",  # The daemon only logs a failure of this program.
         *("images/mover", "images/unpacker"),
+        "security/cedar_validator",  # The last release does not have this program.
     }

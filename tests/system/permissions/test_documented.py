@@ -37,6 +37,10 @@ NEWEST = (
     "services/access/test_tenants.py::"
     "test_image_name_without_a_version_never_selects_another_tenants_image"
 )
+NAMED_TENANT = (
+    "services/access/test_tenants.py::test_another_tenants_image_must_be_named_with_its_tenant"
+)
+SOCKET_TOKEN = "daemon/access/test_socket_tokens.py::test_a_call_has_only_the_rights_of_its_token"
 CERTIFICATE = (
     "daemon/access/test_client_certificates.py::"
     "test_certificate_has_the_permissions_of_its_token_until_revoked"
@@ -130,8 +134,11 @@ PROMISES = {
     "Images of the tenant `shared`": SHARED,
     "can declare them without changes": SHARED,
     "`--image debian`, without a version": NEWEST,
-    "image, give its version": NEWEST,
-    "`--image debian:12`": NEWEST,
+    "Another tenant's image is refused": NAMED_TENANT,
+    "The caller needs access to both tenants": NAMED_TENANT,
+    "For an image of `default`": NAMED_TENANT,
+    "A token also applies on a Unix socket": SOCKET_TOKEN,
+    "To act as admin there": SOCKET_TOKEN,
     "has no cluster-wide permissions": TABLE,
     "In a playbook, use": "collection:test_a_vm_is_moved_to_another_tenant_in_one_call",
     "The guest keeps running": GOES,
