@@ -14,6 +14,7 @@ from blixard.model.base import Value
 from blixard.model.image import ImageFormat
 from blixard.model.tenant import named
 from blixard.model.verification import VerificationRecord
+from blixard.model.vm import DiskSpec
 
 OLD_DISK_DAYS = 7
 """How long a disk is kept after a request has replaced it."""
@@ -106,6 +107,8 @@ class OldDiskOrigin(Value, frozen=True):
     :param is_root_only: True if the VM has kept its volumes, as in a rebuild; otherwise UNSET.
     :param cause: UNSET after a failover, and before level 24.
     :param expires_at_ms: UNSET if the old disk stays until someone deletes it.
+    :param detached: by UUID, the VM's volumes that the restore or return has detached and left
+        unchanged. A return to this old disk attaches them again.
     """
 
     data_at_ms: int
@@ -119,6 +122,7 @@ class OldDiskOrigin(Value, frozen=True):
     is_root_only: bool | UnsetType = UNSET
     cause: OldDiskCause | UnsetType = UNSET
     expires_at_ms: int | UnsetType = UNSET
+    detached: dict[str, DiskSpec] | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):

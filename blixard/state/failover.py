@@ -56,7 +56,7 @@ from blixard.state.replay_levels import (
     INTEGRITY_LEVEL,
     RELEASE_0_20_LEVEL,
 )
-from blixard.state.replication import old_disks, replaced_disks
+from blixard.state.replication import former_volumes, old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, detached_volumes, generation_id, permits
@@ -434,6 +434,7 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
             Code.CONFLICT, f"VM {vm.name} is not waiting for the promotion of that replica"
         )
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms, awaits_old_disk=UNSET)
+    old_disk = state.old_disks.get(vm.returning_to)
     state = old_disks.after_return(state, vm)
     if done.awaits_takeover is True:
         done = replace(done, awaits_takeover=False)
@@ -443,6 +444,9 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
     new = replace(
         replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1
     )
+    if old_disk and not vm.deleting:
+        # Until now, the node has looked for each attached volume among the old disk's files.
+        new = former_volumes.attach_again(state, new, old_disk)
     return vm_table.put(state, new), vm.uuid
 
 

@@ -36,7 +36,7 @@ from blixard.state.replay_levels import (
     OWNERSHIP_LEVEL,
     RELEASE_0_20_LEVEL,
 )
-from blixard.state.replication import former_roots, old_disks, replaced_disks
+from blixard.state.replication import former_roots, former_volumes, old_disks, replaced_disks
 from blixard.state.replication.last_copies import is_being_removed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools, shared_pools
 from blixard.state.tables import vms as vm_table
@@ -61,6 +61,7 @@ def return_to_old_disk(
         raise Refused(Code.FAILED_PRECONDITION, reason, field="old_disk")
     before = state
     state = transfer(state, vm, old_disk, Power.RUNNING if body.starts else Power.STOPPED)
+    state = former_volumes.remember(before, state, vm)
     if not body.host_is_off:  # Otherwise nobody can see which writes the VM leaves behind.
         # A return must not take a rebuild's disk out of the tenant's quota.
         is_counted = old_disk.cause is OldDiskCause.REBUILD and keeps_volumes(vm, old_disk)

@@ -119,6 +119,51 @@ async def test_vm_returns_to_the_disks_that_a_restore_has_replaced(
     assert (old_files(cluster), cluster.read("db")) == ([], newest)
 
 
+async def restore_without_later_volume(cluster: OperatedCluster) -> tuple[OldDiskRecord, list[str]]:
+    """Restore a backup that lacks the volume ``later``. Return the old disk and the former data."""
+    await written_after_backup(cluster)
+    await cluster.run("vm update db --volume db-data --volume later,size=1MiB")
+    newest = cluster.write("db", "with both volumes")
+    await cluster.run("vm backup restore db --replace --start")
+    return await old_disk(cluster, OldDiskCause.RESTORE), newest
+
+
+def volume_names(cluster: OperatedCluster) -> list[str]:
+    return [disk.volume for disk in cluster.vm("db").spec.disks]
+
+
+async def test_return_attaches_the_volume_that_the_restore_has_detached(
+    cluster: OperatedCluster,
+) -> None:
+    former, newest = await restore_without_later_volume(cluster)
+    await cluster.run("vm update db --volume db-data --volume stale,size=1MiB")
+    restored = cluster.write("db", "after the restore")
+
+    output = await cluster.run(f"vm recover db --old-disk {former.id}")
+    assert f"volume later, which the VM had with old disk {former.id}, is attached again" in output
+    await cluster.assert_runs_with("db", newest)
+    assert volume_names(cluster) == ["db-data", "later"]
+    problem = await cluster.problem("volume_detached", "volume/stale")
+    assert "failover" not in problem.summary and "attach" not in problem.remedy
+
+    left = await old_disk(cluster, OldDiskCause.RETURN)
+    await cluster.run(f"vm recover db --old-disk {left.id}")
+    await cluster.assert_runs_with("db", restored)
+    assert volume_names(cluster) == ["db-data", "stale"]
+    await cluster.until_cleared(problem)
+
+
+@pytest.mark.parametrize("user", ["db", "other"])
+async def test_return_takes_no_volume_from_another_vm(cluster: OperatedCluster, user: str) -> None:
+    former, newest = await restore_without_later_volume(cluster)
+    await cluster.add_vm("other")
+    await cluster.run(f"vm update {user} --volume {user}-data --volume later")
+    output = await cluster.run(f"vm recover db --old-disk {former.id}")
+    assert ("is attached to another VM" in output) == (user == "other")
+    assert "is detached" not in output
+    await cluster.assert_runs_with("db", newest if user == "db" else newest[:2])
+
+
 async def test_restore_of_the_root_disk_keeps_only_that_disk(cluster: OperatedCluster) -> None:
     backed_up, newest = await written_after_backup(cluster)
     usage = tenant_usage(cluster.state, "default", cluster.state.level)

@@ -29,6 +29,7 @@ from blixard.state.failover import has_shut_itself_down, newest_replicas
 from blixard.state.liveness import unreachable_reason
 from blixard.state.old_disk_return import keeps_volumes, return_blocker, transfer
 from blixard.state.pools.disks import access_blocker
+from blixard.state.replication.former_volumes import attach_blocker, detached_beside
 from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.recovery_points import recorded_points
@@ -96,7 +97,8 @@ def plan_return(
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="old_disk")
     if starts is None:
         starts = vm.power is not Power.STOPPED and not has_shut_itself_down(state, vm)
-    new = transfer(state, vm, old_disk, Power.RUNNING if starts else Power.STOPPED).vms[vm.uuid]
+    after = transfer(state, vm, old_disk, Power.RUNNING if starts else Power.STOPPED)
+    new = after.vms[vm.uuid]
     objections = [
         *failover_objections(state, vm, new),
         *(
@@ -121,9 +123,13 @@ def plan_return(
         host_is_off=host_is_off,
         forced=bool(objections),
     )
+    former = {
+        disk.volume: attach_blocker(after, new, uuid, disk.volume)
+        for uuid, disk in detached_beside(old_disk).items()
+    }
     notes = (
         *filter(None, [disk_loss]),
-        *_disk_notes(vm, old_disk, pools),
+        *_disk_notes(vm, old_disk, pools, former),
         *relocation_notes(state, vm, new),
         *(f"overridden: {objection.reason}" for objection in objections),
     )
@@ -149,7 +155,10 @@ def _data_risks(
                 )
 
 
-def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) -> Iterator[str]:
+def _disk_notes(
+    vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str], former: dict[str, str]
+) -> Iterator[str]:
+    """`former` has the `attach_blocker` of each volume that was detached beside the old disk."""
     attached = {disk.volume for disk in vm.spec.disks}
     if old_disk.owner != vm.owner:
         yield (
@@ -170,7 +179,13 @@ def _disk_notes(vm: VmRecord, old_disk: OldDiskRecord, pools: dict[str, str]) ->
             yield "the VM cannot fail over until its disks have been replicated again"
     if attached and keeps_volumes(vm, old_disk):
         yield "the return replaces only the root disk: the volumes keep their current data"
-    for name in () if keeps_volumes(vm, old_disk) else sorted(attached - pools.keys()):
+    for name, blocker in sorted(former.items()):
+        result = f"{blocker}: the VM returns without it"
+        if not blocker:
+            result = "is attached again, with its current data"
+        yield f"volume {name}, which the VM had with old disk {old_disk.id}, {result}"
+    leaving = attached - pools.keys() - {name for name in former if not former[name]}
+    for name in () if keeps_volumes(vm, old_disk) else sorted(leaving):
         yield f"volume {name} is not in the old disk: the volume is detached and stays on {vm.node}"
     for name in sorted(pools.keys() - attached - {ROOT}):
         yield f"volume {name} is no longer attached: its old file stays in old disk {old_disk.id}"

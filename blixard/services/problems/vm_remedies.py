@@ -23,6 +23,7 @@ from blixard.services.problems.facts import Facts
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_since
 from blixard.state.placement.capacity import capacity_blocker
+from blixard.state.vm.detached_volumes import is_newer_than_old_disk
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.firmware_state import (
     firmware_losses,
@@ -159,7 +160,7 @@ def for_protection(facts: Facts, vm: VmRecord) -> str:
 
 
 def for_detached_volume(facts: Facts, vm: VmRecord, volume: VolumeRecord) -> str:
-    """Return how to resolve a volume that a failover left behind."""
+    """Return how to resolve a volume that a failover or a return left behind."""
     delete = f"blixard volume delete {volume.name}"
     attach = f"attach the volume to VM {vm.name} again"
     if volume.node != vm.node:
@@ -167,6 +168,8 @@ def for_detached_volume(facts: Facts, vm: VmRecord, volume: VolumeRecord) -> str
     if unreachable_since(facts.state, volume.node):
         attach = f"when node {volume.node} is back, {attach}"
         delete += " --no-wait"
+    if is_newer_than_old_disk(vm, volume):
+        attach = f"VM {vm.name} did not have this volume with the disks to which it has returned"
     return f"{attach}. If its data is not needed, run '{delete}'"
 
 

@@ -86,7 +86,9 @@ def all_vms(facts: Facts) -> Iterator[Problem]:
                 kind=ProblemKind.VOLUME_DETACHED,
                 subject=f"volume/{volume.name}",
                 severity=Severity.WARNING,
-                summary=f"a failover detached volume {volume.name} from VM {vm.name}",
+                summary=(
+                    f"{detached_volumes.cause(vm)} detached volume {volume.name} from VM {vm.name}"
+                ),
                 detail=f"only node {volume.node} has the volume",
                 remedy=remedies.for_detached_volume(facts, vm, volume),
                 node=volume.node,

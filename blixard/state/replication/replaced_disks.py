@@ -29,7 +29,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.pools.disks import disks_of
 from blixard.state.replay_levels import RELEASE_0_20_LEVEL
-from blixard.state.replication import former_roots, old_disks
+from blixard.state.replication import former_roots, former_volumes, old_disks
 from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.replication.old_disk_contents import disk_name, shared_pools
 from blixard.state.tables import vms as vm_table
@@ -51,7 +51,9 @@ def after_restore(before: ClusterState, after: ClusterState, old: VmRecord) -> C
     assert vm.restoring, "only a restore replaces a VM"
     if vm.restoring.discards_disks:
         return vm_table.put(after, vm)
-    if not vm.restoring.host_is_off:  # Otherwise the fencing has recorded the old disk.
+    if vm.restoring.host_is_off:  # The fencing has recorded the old disk.
+        after = former_volumes.remember(before, after, old)
+    else:
         vm = _with_former_disks(before, vm, old)
     return with_diverged_replicas(before, vm_table.put(after, vm), old)
 
@@ -66,6 +68,7 @@ def _with_former_disks(before: ClusterState, vm: VmRecord, old: VmRecord) -> VmR
         is_root_only=bool(vm.spec.disks and vm.spec.disks == old.spec.disks and not volumes)
         or UNSET,
     )
+    origin = former_volumes.with_detached(origin, before, old, vm)
     former = _plan(before, old, old.node, OldDiskCause.RESTORE, volumes, origin)
     if vm.location.obsolete == old.location.pool:
         # If that pool does not respond, the former root disk stays there, and must not be deleted.

@@ -46,9 +46,20 @@ def unresolved(state: ClusterState, vm: VmRecord) -> list[VolumeRecord]:
     ]
 
 
+def cause(vm: VmRecord) -> str:
+    """Return what has detached the VM's volumes, as a noun phrase."""
+    return "the return to an old disk" if vm.recovery and vm.recovery.old_disk else "a failover"
+
+
+def is_newer_than_old_disk(vm: VmRecord, volume: VolumeRecord) -> bool:
+    """Return whether the VM has returned to data from before the volume's creation."""
+    recovery = vm.recovery
+    return bool(recovery and recovery.old_disk and volume.created_at_ms >= recovery.copy_at_ms)
+
+
 def describe(state: ClusterState, vm: VmRecord) -> str:
     """Return the status message about the VM's detached volumes, or ''."""
     return "; ".join(
-        f"a failover detached volume {volume.name}, which only node {volume.node} has"
+        f"{cause(vm)} detached volume {volume.name}, which only node {volume.node} has"
         for volume in unresolved(state, vm)
     )
