@@ -25,6 +25,7 @@ from blixard.model.replicated.rollbacks import (
     Marker,
     RecordCaptures,
     ReportRollback,
+    ReportUnknownAges,
     Rollback,
 )
 from blixard.model.vm import Power
@@ -87,6 +88,8 @@ class CaptureMarkers:
     async def check(self, uuid: str, *, replica: CopyAges | None = None) -> None:
         """Record that a local VM's disks have gone back in time, or that the newer disks are back.
 
+        Also keeps the replicas that a disk of unknown age would overwrite.
+
         :param replica: what a replica node reports for this run permit's replica.
         """
         state, backups = self._state(), self._unchecked_backups.get(uuid, ())
@@ -104,19 +107,32 @@ class CaptureMarkers:
             marked = rollbacks.marked_disks(state, vm)
             if vm.captures is UNSET and backups:
                 marked = list(disks.values())
+            ages = await self._read_ages(marked)
             found = disk_ages.find_rollback(
-                vm,
-                await self._read_ages(marked),
-                replica=replica,
-                backups=backups,
-                with_ages=upgrade_is_finished(state),
+                vm, ages, replica=replica, backups=backups, with_ages=upgrade_is_finished(state)
             )
         if found != (vm.rollback or None):
             if found:
                 _log.error("VM disks have gone back in time", vm=vm.name, disks=found.volumes)
             await self._commit(ReportRollback(uuid, vm.revision, tuple(disks), found))
+        if not found and upgrade_is_finished(state):
+            await self._report_unknown_ages(state, vm, [disk for disk, _ in ages])
         if self._unchecked_backups.get(uuid) is backups:
             del self._unchecked_backups[uuid]
+
+    async def _report_unknown_ages(
+        self, state: ClusterState, vm: VmRecord, known: Collection[StoredDisk]
+    ) -> None:
+        """This precedes the new marker, after which nothing shows that the age was unknown."""
+        unknown = [
+            disk.ref.uuid
+            for disk in rollbacks.marked_disks(state, vm)
+            if disk not in known and disk_ages.possibly_newer_replicas(vm, [disk.ref.uuid])
+            if await self._store.lacks_marker(_ref(disk))
+        ]
+        if unknown:
+            disks = tuple(rollbacks.markable_disks(state, vm))
+            await self._commit(ReportUnknownAges(vm.uuid, vm.revision, disks, tuple(unknown)))
 
     async def require_newest(
         self, uuid: str, action: str, *, replica: CopyAges | None = None

@@ -513,6 +513,11 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "",
         check_proposer=permits.check_proposer,
     ),
+    rollback_commands.ReportUnknownAges: CommandSpec(
+        replaced_disks.keep_possibly_newer_replicas,
+        "",
+        check_proposer=permits.check_proposer,
+    ),
     rollback_commands.ReportRollback: CommandSpec(
         rollbacks.report,
         audit_descriptions.vm_resource,

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.replicated.rollbacks import MarkedDisk, ReportUnknownAges
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.model.vm import VmSpec, VmState
 from blixard.model.vm_recovery import (
@@ -86,6 +87,16 @@ def _keep_replaced_disks(log: Log) -> None:
     log.refuse(KeepOldDisk(old_disk=replica), "h1")
     log.accept(KeepOldDisk(old_disk=restored), "h1")
     log.accept(ReleaseReplica(uuid=_VM, id=restored.id), "h2")
+
+    standby = StandbyRecord(node="h2", checkpoint="b", epoch=vm.permit_epoch)
+    log.accept(ReportStandbys(uuid=_VM, epoch=vm.permit_epoch, standbys=(standby,)), "h1")
+    root_disk = MarkedDisk(_VM, turn=vm.location.turn)
+    unknown = ReportUnknownAges(_VM, log.state.vms[_VM].revision, (root_disk,), (_VM,))
+    log.refuse(unknown, "h2")
+    log.refuse(replace(unknown, disks=()), "h1")
+    log.accept(unknown, "h1")
+    (plan,) = log.state.vms[_VM].diverged_replicas or ()
+    log.accept(ReleaseReplica(uuid=_VM, id=plan.id), "h2")
 
 
 def _set_aside(log: Log, node: str) -> str:

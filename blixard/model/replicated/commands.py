@@ -837,6 +837,7 @@ Body = (
     | ReportSplitBrain
     | ReportDiskDamage
     | rollbacks.RecordCaptures
+    | rollbacks.ReportUnknownAges
     | rollbacks.ReportRollback
     | rollbacks.KeepRolledBackDisks
     | ReportFirmwareState

@@ -102,6 +102,18 @@ class ReportRollback(Value, frozen=True, tag="report_rollback"):
     rollback: Rollback | None
 
 
+class ReportUnknownAges(Value, frozen=True, tag="report_unknown_ages"):
+    """Reports marked disks that exist without a marker, so that they overwrite no replica.
+
+    `unknown` has their UUIDs. `revision` and `disks` are as in `ReportRollback`.
+    """
+
+    uuid: str
+    revision: int
+    disks: tuple[MarkedDisk, ...]
+    unknown: tuple[str, ...]
+
+
 class KeepRolledBackDisks(Value, frozen=True, tag="keep_rolled_back_disks"):
     """Accepts the rolled-back disks as the VM's data, so that they may replace the newer copies."""
 

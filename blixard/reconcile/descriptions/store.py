@@ -94,6 +94,15 @@ class DescriptionStore:
 
         return await self._in_storage(ref, read, "reading a capture marker")
 
+    async def lacks_marker(self, ref: DataRef) -> bool:
+        """Return whether a disk that is a file exists, and its marker is missing or damaged."""
+        layout, disk = self._marked_file(ref)
+
+        def read() -> bool:
+            return disk.exists() and capture_markers.load(layout, ref.name) is None
+
+        return await self._in_storage(ref, read, "reading a capture marker")
+
     async def advance_marker(self, ref: DataRef, marker: Marker) -> bool:
         """Call `capture_markers.advance` for a disk that is a file. False if it is missing."""
         layout, disk = self._marked_file(ref)

@@ -286,7 +286,7 @@ class Replicator:
                         now_ms=ports.now_ms,
                         on_replica_state=on_replica_status,
                         on_progress=on_progress,
-                        before_checkpoint=partial(self._before_checkpoint, vm),
+                        before_checkpoint=partial(self._before_checkpoint, vm, replica.node),
                         mark=partial(self._mark_disks, vm),
                     )
             has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
@@ -338,10 +338,15 @@ class Replicator:
             not replica_state.failures,
         )
 
-    async def _before_checkpoint(self, vm: VmRecord, replaced: ReplicaCheckpoint | None) -> None:
+    async def _before_checkpoint(
+        self, vm: VmRecord, node: str, replaced: ReplicaCheckpoint | None
+    ) -> None:
         """Refuse to replace a replica with older disks."""
         replica = _own_ages(vm, replaced)
         await self._ports.vms.captures.require_newest(vm.uuid, "replicated", replica=replica)
+        # The replica node sets a replica aside only when it accepts a connection.
+        if self._ports.vms.state().vms.get(vm.uuid, vm).diverged_replica_on(node):
+            raise BlixardError(Code.CONFLICT, f"the replica on {node} has yet to be set aside")
 
     async def _mark_disks(
         self,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
-from blixard.model.replicated.rollbacks import Captures, KeepRolledBackDisks
+from blixard.model.replicated.rollbacks import Captures, KeepRolledBackDisks, ReportUnknownAges
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm_recovery import (
     OLD_DISK_DAYS,
@@ -33,7 +33,7 @@ from blixard.state.replication import former_roots, old_disks
 from blixard.state.replication.last_copies import disks_at_risk_reason
 from blixard.state.replication.old_disk_contents import disk_name, shared_pools
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import rollbacks
+from blixard.state.vm import disk_ages, rollbacks
 
 RuleResult = tuple[ClusterState, str]
 _DAY_MS = 86_400_000
@@ -82,6 +82,16 @@ def keep_rolled_back(
     """Accept a VM's rolled-back disks, and keep the replicas that they would overwrite."""
     after, uuid = rollbacks.keep(state, command, body)
     return with_diverged_replicas(state, after, state.vms[uuid]), uuid
+
+
+def keep_possibly_newer_replicas(
+    state: ClusterState, command: c.Command, body: ReportUnknownAges
+) -> RuleResult:
+    """Plan an old disk for each replica that may have writes which a disk of unknown age lacks."""
+    vm = rollbacks.require_checked_vm(state, body)
+    replicas = disk_ages.possibly_newer_replicas(vm, body.unknown)
+    plans = (_replica_plan(state, vm, replica) for replica in replicas)
+    return _with_plans(state, vm, (*(vm.diverged_replicas or ()), *plans)), vm.uuid
 
 
 def with_diverged_replicas(

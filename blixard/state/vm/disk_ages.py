@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.rollbacks import Captures, CopyAges, MarkedDisk, Marker, Rollback
+from blixard.model.standby import StandbyRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.disks import StoredDisk
 from blixard.state.vm.rollbacks import markable_disks, marked_disks
@@ -69,6 +70,26 @@ def _age_in_replicas(vm: VmRecord, uuid: str) -> int:
 
 def _age_in_backups(vm: VmRecord, uuid: str) -> int:
     return CopyAges(vm.captures.at_ms, vm.captures.ages).age_of(uuid) if vm.captures else 0
+
+
+def possibly_newer_replicas(vm: VmRecord, unknown: Collection[str]) -> list[StandbyRecord]:
+    """Return the replicas that a disk of unknown age would overwrite, and that are not kept yet.
+
+    A replica without an age for such a disk was itself taken without a marker. Keeping it would
+    add an old disk at each transfer for as long as the marker cannot be written.
+    """
+
+    def has_age(replica: StandbyRecord, uuid: str) -> bool:
+        if replica.ages is UNSET:
+            return uuid == vm.uuid or uuid in replica.volumes
+        return uuid in dict(replica.ages)
+
+    return [
+        replica
+        for replica in vm.kept_standbys
+        if replica.is_whole and not vm.diverged_replica_on(replica.node)
+        if any(has_age(replica, uuid) for uuid in unknown)
+    ]
 
 
 def next_captures(

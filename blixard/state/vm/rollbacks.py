@@ -22,6 +22,7 @@ from blixard.model.replicated.rollbacks import (
     MarkedDisk,
     RecordCaptures,
     ReportRollback,
+    ReportUnknownAges,
 )
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
@@ -87,11 +88,17 @@ def record_captures(state: ClusterState, command: c.Command, body: RecordCapture
 
 
 def report(state: ClusterState, command: c.Command, body: ReportRollback) -> RuleResult:
-    """Record a rollback or its end, unless the disks were replaced or moved during the check."""
+    """Record a rollback or its end."""
+    vm = require_checked_vm(state, body)
+    return vm_table.put(state, replace(vm, rollback=body.rollback or UNSET)), vm.uuid
+
+
+def require_checked_vm(state: ClusterState, body: ReportRollback | ReportUnknownAges) -> VmRecord:
+    """Return the VM of a report, unless its disks were replaced or moved during the check."""
     vm = permits.require_vm(state, body.uuid)
     if body.revision != vm.revision or body.disks != tuple(markable_disks(state, vm)):
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
-    return vm_table.put(state, replace(vm, rollback=body.rollback or UNSET)), vm.uuid
+    return vm
 
 
 def keep(state: ClusterState, command: c.Command, body: KeepRolledBackDisks) -> RuleResult:

@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from blixard.hypervisor.host.layout import marker_path
+from blixard.hypervisor.host.files import partial_path
+from blixard.hypervisor.host.layout import Layout, marker_path
 from blixard.model.recovery_point import PointKind
+from blixard.model.vm_recovery import OldDiskCause
 from blixard.reconcile.backup import rollback_check
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.captures import STORE_WAIT_SECONDS
@@ -25,7 +27,7 @@ from tests.daemon.recovery.test_storage_advice import (
     take_snapshot,
     write,
 )
-from tests.support.clusters.operated import OperatedCluster, write_texts
+from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
 
 pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
@@ -98,6 +100,87 @@ async def test_disks_without_markers_are_not_old(cluster: OperatedCluster) -> No
     await cluster.run("vm start web")
     await assert_runs_with(cluster, "web", data)
     assert markers(cluster, "web") and not await problem_kinds(cluster, "vm/web")
+
+
+@pytest.mark.parametrize("disk", [0, 1], ids=["root", "volume"])
+async def test_disk_of_unknown_age_keeps_the_replica(cluster: OperatedCluster, disk: int) -> None:
+    await cluster.add_hosts("node2")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    newer = write(cluster, "web", "newer")
+    await replicate(cluster, "web")
+    await cluster.run("vm stop web")
+    paths = files(cluster, "web")
+    await cluster["node1"].power_off()
+    older = write_texts(paths, "older")
+    marker_path(paths[disk]).unlink()
+    await cluster.bring_back("node1")
+    await cluster.run("vm start web")
+    await replicate(cluster, "web")
+    await assert_runs_with(cluster, "web", older)
+
+    (kept,) = cluster.state.old_disks.values()
+    assert (kept.node, kept.cause, kept.expires_at_ms) == ("node2", OldDiskCause.REPLICA, 0)
+    await cluster.run(f"vm recover web --old-disk {kept.id}")
+    await assert_runs_with(cluster, "web", newer)
+
+
+async def test_transfer_that_finds_no_marker_keeps_the_replica_once(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.add_hosts("node2")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    replicated = write(cluster, "web", "replicated")
+    await replicate(cluster, "web")
+    marker = marker_path(files(cluster, "web")[0])
+    marker.unlink()
+    partial_path(marker).mkdir()  # No new marker can be written.
+    for text in ("first", "second", "third"):
+        write(cluster, "web", text)
+        await replicate(cluster, "web")
+    (kept,) = cluster.state.old_disks.values()
+    assert (list(map(read_text, kept.paths)), marker.exists()) == (replicated, False)
+
+
+async def test_ordinary_changes_keep_no_replica(cluster: OperatedCluster) -> None:
+    async def assert_replica_is_replaced() -> None:
+        write(cluster, "web", f"after {cluster.vm('web').revision}")
+        await replicate(cluster, "web")
+        assert OldDiskCause.REPLICA not in {d.cause for d in cluster.state.old_disks.values()}
+        assert not (cluster.vm("web").diverged_replicas or cluster.vm("web").rollback)
+
+    await cluster.add_hosts("node2", "node3")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    await replicate(cluster, "web")
+    await cluster.run("vm backup create web")
+
+    await cluster["node1"].stop()
+    layout = Layout(drive(cluster, "node1"))
+    layout.former_capture_marker("vm").parent.mkdir(exist_ok=True)
+    for marker in list(drive(cluster, "node1").rglob("*.age")):  # as version 0.19.0 has them
+        is_root = marker.parent != layout.volumes
+        name = f"vm-{marker.parent.name}" if is_root else f"volume-{marker.name.split('.')[0]}"
+        marker.rename(layout.former_capture_marker(name))
+    await cluster.bring_back("node1")
+    await assert_replica_is_replaced()
+
+    for pool in ("default", "fast"):
+        await cluster.run(f"volume move web-data --pool {pool}")
+    await assert_replica_is_replaced()
+    await cluster.run("vm migrate web --to node2")
+    await assert_replica_is_replaced()
+    await cluster.run("vm stop web")
+    await cluster.run("vm backup restore web --replace --start")
+    await assert_replica_is_replaced()
+    await cluster.run("vm backup create web")
+    (former,) = cluster.state.old_disks
+    await cluster.run(f"vm recover web --old-disk {former}")
+    await assert_replica_is_replaced()
+    await cluster.lose("node2")
+    await cluster.run("vm recover web --host-is-off")
+    await assert_replica_is_replaced()
 
 
 async def test_copy_of_a_stopped_guest_is_as_new_as_later_captures(
