@@ -9,6 +9,7 @@ from pathlib import Path
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Backend, Disk
+from blixard.hypervisor.host import capture_markers
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.host.live_disks import has_overlay
@@ -93,6 +94,7 @@ class VolumeFiles:
 
         def rename() -> None:
             with file_errors(f"storing {path}"):
+                capture_markers.remove(path)
                 received.replace(path)
                 sync_directory(path.parent)
 

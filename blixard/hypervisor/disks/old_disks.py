@@ -146,6 +146,7 @@ def _discard_interrupted_work(files: VmFiles) -> None:
         streaming_disk.commit(files)
     unused_root = {VmFiles(files.directory).disk} - {files.disk}
     notes = files.move_note, files.rollback_note, files.snapshot_note, files.switch_note
+    unused_root |= set(map(marker_path, unused_root))
     for path in (*unused_root, *notes, files.switch_scratch, *files.snapshot_states()):
         path.unlink(missing_ok=True)
     sync_directory(files.directory)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.hypervisor.host.files import make_directory, write_private
-from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.layout import Layout, marker_path
 from blixard.model.replicated.rollbacks import Marker
 
 
@@ -41,6 +41,22 @@ def migrate(layout: Layout, name: str) -> None:
     if marker := _read(layout.former_capture_marker(name)):
         with suppress(OSError):
             advance(layout, name, marker)
+
+
+def hand_over(disk: Path, target: Path) -> None:
+    """Give a disk's marker to the path that the disk is about to be renamed to.
+
+    The marker moves first, so that a crash leaves an unknown age and never a wrong one.
+    """
+    try:
+        marker_path(disk).rename(marker_path(target))
+    except FileNotFoundError:
+        remove(target)
+
+
+def remove(disk: Path) -> None:
+    """Remove the marker beside a path, which must not describe the next disk at that path."""
+    marker_path(disk).unlink(missing_ok=True)
 
 
 def _read(path: Path) -> Marker | None:

@@ -21,7 +21,7 @@ def save(layout: Layout, name: str, content: bytes) -> None:
     """Durably replace a description. b'' removes it, which a crash may undo without harm."""
     path = layout.description(name)
     if not content:
-        if name.startswith(f"{DataKind.VOLUME}-"):  # The marker stays when a volume is renamed.
+        if name.startswith(f"{DataKind.VOLUME}-"):  # A lost volume can leave its marker.
             layout.capture_marker(name).unlink(missing_ok=True)
         layout.former_capture_marker(name).unlink(missing_ok=True)
         path.unlink(missing_ok=True)

@@ -17,7 +17,7 @@ from blixard.hypervisor.disks import bitmap_files, changes, nbd, qemu_nbd, volum
 from blixard.hypervisor.disks.clone import allocated_bytes
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.snapshot_ids import release_id
-from blixard.hypervisor.host import description_files, locks, pools
+from blixard.hypervisor.host import capture_markers, description_files, locks, pools
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.hypervisor.host.layout import UUID, Layout, is_in_pool, is_shared, root_of
@@ -176,6 +176,7 @@ def _is_written(path: Path) -> bool:
 def _rename(path: Path, target: Path) -> None:
     if not target.exists():
         make_directory(target.parent)
+        capture_markers.hand_over(path, target)
         path.rename(target)
     elif path.exists():
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {target} already exists")

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks import disk_files
+from blixard.hypervisor.host import capture_markers
 from blixard.hypervisor.host.files import file_errors, remove_directory, write_private
 from blixard.hypervisor.host.layout import is_file
 from blixard.model.errors import BlixardError, Code
@@ -204,6 +205,7 @@ class Trash:
 def _rename(source: Path, target: Path) -> None:
     if target.exists():
         raise BlixardError(Code.FAILED_PRECONDITION, f"{target} already exists")
+    capture_markers.hand_over(source, target)
     source.rename(target)
     sync_directory(target.parent)
 
@@ -212,5 +214,6 @@ def _remove_path(path: Path) -> None:
     if path.is_dir():
         remove_directory(path)
     else:
+        capture_markers.remove(path)
         path.unlink(missing_ok=True)
         sync_directory(path.parent)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
@@ -181,6 +182,88 @@ async def test_ordinary_changes_keep_no_replica(cluster: OperatedCluster) -> Non
     await cluster.lose("node2")
     await cluster.run("vm recover web --host-is-off")
     await assert_replica_is_replaced()
+
+
+def markers_without_disk(cluster: OperatedCluster) -> list[Path]:
+    return [path for path in cluster.root.rglob("*.age") if not path.with_suffix("").exists()]
+
+
+@pytest.mark.parametrize("options", ["", "--keep-volumes"])
+async def test_return_to_an_old_disk_is_no_rollback(cluster: OperatedCluster, options: str) -> None:
+    await cluster.add_hosts("node2")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    await cluster.run("vm backup create web")
+    root, _ = write(cluster, "web", "former")
+    await cluster.run("vm stop web")
+    await cluster.run(f"vm backup restore web --replace --start {options}")
+    (former,) = cluster.state.old_disks
+    write(cluster, "web", "newer")
+    await cluster.run("vm backup create web")
+    await replicate(cluster, "web")
+
+    await cluster.run(f"vm recover web --old-disk {former}")
+    await cluster["node1"].restart()
+    await cluster.run("vm backup create web")
+    await replicate(cluster, "web")
+    assert read_text(files(cluster, "web")[0]) == root
+    assert "vm_rolled_back" not in await problem_kinds(cluster, "vm/web")
+    assert not markers_without_disk(cluster)
+
+
+async def test_restore_leaves_no_marker_of_the_former_volume(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    await cluster.run("vm stop web")
+    marker = marker_path(cluster.files("web")[1])
+    marker.write_text(f"{2**62}\n")
+    await cluster.run("vm backup restore web --replace --start")
+    assert not markers_without_disk(cluster)
+    assert not any(str(2**62)[:-2] in path.read_text() for path in cluster.root.rglob("*.age"))
+
+
+@pytest.mark.parametrize("verb", ["adopt", "delete"])
+async def test_marker_follows_a_volume_through_the_trash(
+    cluster: OperatedCluster, verb: str
+) -> None:
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    volume = cluster.files("web")[1]
+    orphan = Path(shutil.copy(volume, volume.with_stem(str(uuid4()))))
+    marker_path(orphan).write_text("7\n")
+
+    await cluster.run(f"unused delete {orphan.stem} --node node1 --to-trash")
+    (entry,) = (await cluster.client.unused_data()).entries
+    assert marker_path(Path(*entry.paths)).read_text() == "7\n"
+    if verb == "adopt":
+        await cluster.run(f"unused adopt {entry.id} --node node1 --name found")
+        assert marker_path(orphan).read_text() == "7\n"
+    else:
+        await cluster.run(f"unused delete {entry.id} --node node1")
+    assert not markers_without_disk(cluster)
+
+
+async def test_adopted_older_disks_are_no_rollback(cluster: OperatedCluster) -> None:
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    older, uuid = write(cluster, "web", "older"), cluster.vm("web").uuid
+    await cluster.run("vm stop web")
+    snapshot = take_snapshot(drive(cluster, "node1")).rename(cluster.root / "snapshot")
+    await cluster.run("vm start web")
+    write(cluster, "web", "newer")
+    await cluster.run("vm backup create web")
+    await cluster.run("vm delete web --force")
+    await cluster.run("volume delete web-data")
+    await cluster["node1"].stop()
+    roll_back(drive(cluster, "node1"), snapshot)
+    await cluster["node1"].start()
+
+    await cluster.run(f"unused adopt {uuid} --node node1")
+    await cluster["node1"].restart()
+    await cluster.run("vm start web")
+    await cluster.run("vm backup create web")
+    await assert_runs_with(cluster, "web", older)
+    assert not await problem_kinds(cluster, "vm/web")
 
 
 async def test_copy_of_a_stopped_guest_is_as_new_as_later_captures(

@@ -169,7 +169,8 @@ EXEMPT = {
         services/importing/adopt:_copy_disks services/staging/restore_journal:remove_journal
     """,
     "writes only the node's own records or generated files": """
-        hypervisor/host/capture_markers:advance hypervisor/disks/old_disks:_set_volume_aside
+        hypervisor/host/capture_markers:advance,hand_over,remove
+        hypervisor/disks/old_disks:_set_volume_aside
         reconcile/vm/cloud_init_results:_write
         hypervisor/disks/staging:_add_image hypervisor/host/domain_dir:_write_if_changed
         hypervisor/host/lock_process:_hold,_is_locked hypervisor/host/permit_files:_write
