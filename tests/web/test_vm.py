@@ -113,6 +113,33 @@ def test_running_vm_is_rebuilt_and_returns_from_its_recovery_points(
             client.delete_old_disk(disk.id)
 
 
+def test_return_to_an_old_disk_of_a_former_tenant_needs_the_choice(
+    ui: Ui, cluster: WebCluster, tmp_path: Path
+) -> None:
+    client = cluster.client
+    client.create_vm(SPEC, power=Power.STOPPED)
+    client.wait_vm(NAME, [WaitCondition.STOPPED])
+    (tmp_path / "image").write_bytes(b"transferred".ljust(4096, b"\0"))
+    client.upload_image(tmp_path / "image", "transferred", "1")
+    client.rebuild_vm(NAME, "transferred:1")
+    (disk,) = wait_until(
+        lambda: [d for d in client.old_disks() if d.name == NAME and d.paths], "the old disk exists"
+    )
+    client.wait_vm(NAME, [WaitCondition.STOPPED])
+    client.update_vm(VmSpec(name=NAME), new_tenant="blue")
+    page = ui.open(f"/vms/{NAME}/recovery")
+    choose(page, f"Actions for the old disk {disk.id}", "Return to this disk")
+    dialog = change(page, "old-disk.return")
+    expect(dialog).to_contain_text("belongs to the VM's former tenant default")
+    expect(dialog.locator("[data-confirm]")).to_be_disabled()
+    dialog.get_by_label("Give this data to tenant blue").check()
+    confirm(dialog)
+    wait_until(lambda: disk.id not in {d.id for d in client.old_disks()}, "the VM has returned")
+    for disk in client.old_disks():
+        if disk.name == NAME:
+            client.delete_old_disk(disk.id)
+
+
 @pytest.mark.long
 def test_edit_changes_the_io_limits_and_the_page_shows_them(ui: Ui, cluster: WebCluster) -> None:
     cluster.client.create_vm(replace(SPEC, nics=(NicSpec(network="nat"),), disk_limit_iops=9))

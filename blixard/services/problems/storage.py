@@ -251,18 +251,20 @@ def _old_disk_remedy(state: ClusterState, disk: OldDiskRecord) -> str:
     vm = state.vms.get(disk.vm)
     if is_needed(state, disk) or (vm and disks_at_risk_reason(state, vm)):
         return "keep the old disk until the VM's current disks are known to be intact"
+    is_whole = ROOT in disk_pools(state, disk) and not disk.is_damaged
+    # Giving a former tenant's data to the VM's tenant is a choice that no remedy should make.
+    can_return = is_whole and vm is not None and vm.owner == disk.owner
     if disk.cause is not OldDiskCause.FAILOVER:
         undo = f". To return to the disk instead, recover the VM with --old-disk {disk.id}"
         return (
             f"if the VM will not return to this disk, run 'blixard vm old-disk delete {disk.id}'"
-            + (undo if vm and ROOT in disk_pools(state, disk) and not disk.is_damaged else "")
+            + (undo if can_return else "")
         )
     remedy = (
         "save the data that you need from the files in 'blixard vm old-disk list', then run "
         f"'blixard vm old-disk delete {disk.id}'"
     )
-    is_whole = ROOT in disk_pools(state, disk) and not disk.is_damaged
-    if is_whole and disk.vm in state.vms:
+    if can_return:
         # The VM may have failed over again since it left this disk.
         left_at = datetime.fromtimestamp(disk.at_ms / 1000, UTC)
         remedy += (

@@ -477,6 +477,13 @@ def after(*steps: Step) -> World:
     return world
 
 
+def test_return_to_an_old_disk_of_a_former_tenant_is_not_advised() -> None:
+    disk = old_disk(split_brain_at_ms=2, paths=("/data/vms/old-1a/root.qcow2",))
+    for tenant, is_advised in ((UNSET, True), ("blue", False)):
+        problem = find(after(disk, vm(tenant=tenant)).problems(), "split_brain", "old-disk/1a")
+        assert problem and ("--old-disk 1a" in problem.remedy) == is_advised
+
+
 def test_failed_migration_is_no_problem_once_its_vm_is_on_the_target() -> None:
     world = after(migration(OperationState.FAILED), vm(node="n2"))
     assert not find(world.problems(), "operation_failed", "operation/2b")

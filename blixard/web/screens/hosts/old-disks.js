@@ -119,10 +119,16 @@ function returnPlan({ recovery, changed }) {
   return html`<${Facts} items=${facts} /><${PlanList} items=${notes.map((text) => ({ icon: "info", text }))} />`;
 }
 
-/** @param {{disk: Schema<"OldDisk">, onClose: () => void}} props */
-export function ReturnDialog({ disk: { id, vm_name: name }, onClose }) {
+/**
+ * `name` is the VM's name, which an old disk of the VM's former tenant does not have.
+ * @param {{disk: Schema<"OldDisk">, name?: string, onClose: () => void}} props
+ */
+export function ReturnDialog({ disk, name = disk.vm_name, onClose }) {
+  const vm = useVm(name);
   // The host is fixed when the dialog opens, so that the confirmation cannot apply to another host.
-  const [node] = useState(useVm(name)?.node ?? "");
+  const [node] = useState(vm?.node ?? "");
+  const [owner] = useState(vm?.tenant ?? disk.tenant);
+  const [givesData, setGivesData] = useState(false);
   const isUnreachable = Boolean(useNodes().get(node)?.silent_since_ms);
   const [hostIsOff, setHostIsOff] = useState(false);
   const [force, setForce] = useState(false);
@@ -130,9 +136,15 @@ export function ReturnDialog({ disk: { id, vm_name: name }, onClose }) {
     ? html`<${Checkbox} label="I have made sure that ${node} is powered off" name="host_is_off" required
         hint="If the host is still running, the VM runs twice (split brain)." value=${hostIsOff} onChange=${setHostIsOff} />`
     : html`<p class="muted">A running guest is shut down first.</p>`;
+  const transfer =
+    owner !== disk.tenant &&
+    html`<${Checkbox} label="Give this data to tenant ${owner}" name="tenant" required
+      hint="The old disk belongs to the VM's former tenant ${disk.tenant}." value=${givesData} onChange=${setGivesData} />`;
+  const tenant = givesData ? owner : "";
   return html`<${ChangeDialog} kind="old-disk.return" title=${`Return ${name} to its old disk`} confirm="Return" danger
-    method="VmService/RecoverVm" request=${{ name, from_node: node, old_disk: id, host_is_off: hostIsOff, force }}
+    method="VmService/RecoverVm" request=${{ name, from_node: node, old_disk: disk.id, tenant, host_is_off: hostIsOff, force }}
     dryRun plan=${returnPlan} success=${`${name} is returning to its old disk`} onClose=${onClose}>
+    ${transfer}
     ${fencing}
     <${Checkbox} label="Override placement rules, cordons and risks to data" name="force" value=${force} onChange=${setForce} />
   <//>`;

@@ -63,7 +63,7 @@ function actionsFor({ kind, id, store, at_ms }, vm, oldDisks) {
       icon: "replica",
       needs: "VmService/RecoverVm",
       disabled: disk.paths.length === 0,
-      onSelect: () => openDialog(ReturnDialog, { disk }),
+      onSelect: () => openDialog(ReturnDialog, { disk, name: vm.name }),
     },
     {
       label: "Delete",
