@@ -31,7 +31,7 @@ from blixard.scheduler.vm.undelete import missing_networks, plan_undelete
 from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
-from blixard.state.pools.disks import new_location
+from blixard.state.pools.disks import is_shared, new_location
 from blixard.state.recovery.volume_records import substitute_name
 from blixard.state.vm.lost_disks import is_volume_lost, lost_disks
 
@@ -81,15 +81,16 @@ class AdoptionPlan(NamedTuple):
 
 
 def plan_replacement(
-    state: ClusterState, pool: str, uuid: str, name: str, *, is_volume: bool
+    state: ClusterState, node: str, pool: str, uuid: str, name: str, *, is_volume: bool
 ) -> ReplaceLostDisk | None:
-    """Plan that an orphan in a shared pool replaces the lost disk of `name`, if there is one."""
+    """Plan that a disk which `node` has found replaces the lost disk of `name`, if there is one."""
+    holder = UNSET if is_shared(state, pool) else node
     if not is_volume:
         vm = state.vm(name)
         is_lost = vm is not None and vm.uuid == uuid and "" in lost_disks(vm)
-        return ReplaceLostDisk(uuid=uuid, pool=pool) if is_lost else None
+        return ReplaceLostDisk(uuid=uuid, pool=pool, node=holder) if is_lost else None
     if (old := state.volumes.get(name)) and is_volume_lost(old, state.vm_by_volume(name)):
-        return ReplaceLostDisk(uuid=old.uuid, volume=name, new_uuid=uuid, pool=pool)
+        return ReplaceLostDisk(uuid=old.uuid, volume=name, new_uuid=uuid, pool=pool, node=holder)
     return None
 
 

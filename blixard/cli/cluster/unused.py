@@ -93,7 +93,7 @@ async def adopt(
     """Turn an entry into a stopped VM, a volume or an image.
 
     The VM has the settings, volumes and snapshots that are recorded with its disks, unless you
-    give other settings. If NAME has lost its disk, an orphan in a shared pool takes that place.
+    give other settings. If NAME has lost its disk, an orphan or trashed disk takes that place.
 
     Examples:
         blixard unused adopt 5d41402abc4b

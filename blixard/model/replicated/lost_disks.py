@@ -14,7 +14,9 @@ class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
     replica takes the new data for a continuation of the old. If `backup` is set, the node has
     already restored the volume's new file from that backup.
 
-    If `pool` is set, an orphaned disk in that shared pool takes the place of the lost disk.
+    If `pool` is set, an orphaned disk in that shared pool takes the place of the lost disk. With
+    `node`, the orphan is on that node: in the local `pool`, or else in the data directory. `node`
+    is always UNSET before level 24.
 
     With `firmware_state`, the command replaces the VM's lost firmware state instead of a disk.
     """
@@ -25,3 +27,9 @@ class ReplaceLostDisk(Value, frozen=True, tag="replace_lost_disk"):
     backup: str = ""
     pool: str = ""
     firmware_state: bool | UnsetType = UNSET
+    node: str | UnsetType = UNSET
+
+    @property
+    def adopts(self) -> bool:
+        """Whether an orphaned disk takes the place of the lost disk."""
+        return bool(self.pool or self.node)

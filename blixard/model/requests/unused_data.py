@@ -26,7 +26,7 @@ class ListUnusedDataReply(Value, frozen=True):
 class AdoptUnusedDataRequest(Value, frozen=True):
     """`id` is the ID of an entry, or its UUID. An empty `new_name` keeps the former name.
 
-    If `new_name` has lost its disk, an orphan in a shared pool takes that place. `spec` and
+    If `new_name` has lost its disk, an orphan or trashed disk takes that place. `spec` and
     `tenant` replace what the data's description says.
     """
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -39,6 +39,7 @@ from blixard.model.trash import TrashKind, TrashState
 from blixard.model.vm import DesiredState
 from blixard.model.volume import VolumeRecord
 from blixard.reconcile.deletion.entries import Entry
+from blixard.reconcile.deletion.evidence import find_disks
 from blixard.reconcile.unused.finder import UnrecordedData
 from blixard.scheduler import described_adoption as plans
 from blixard.scheduler.described_adoption import Adoption, AdoptionPlan, FoundDisk
@@ -53,8 +54,8 @@ from blixard.services.unused.sources import Source
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.descriptions import content
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.pools.capabilities import capabilities_of
-from blixard.state.pools.disks import is_shared
 from blixard.state.pools.orphans import recorded_disks
 
 _Memo = tuple[bool, str, tuple[str, ...]]
@@ -94,9 +95,7 @@ async def adopt_unused_data(
         async with selection.locked(node_ctx, selected):
             source = await sources.open_source(ctx, finder, request, selected)
             if (replacement := _replacement(node_ctx, request, source)) is not None:
-                _refuse_settings(request, request.tenant)
-                memo = _encode(request.new_name, is_vm=not replacement.volume)
-                return await _commit(ctx, request, replacement, memo)
+                return await run_uninterrupted(_replace_lost_disk(ctx, request, *replacement))
             plan, moves = await _plan(ctx, request, source)
             planned, memo = ctx.dry_run(*plan.images, plan.body), _memo(plan)
             if request.dry_run:
@@ -172,14 +171,52 @@ async def _adopt_image(
 
 def _replacement(
     node_ctx: NodeContext, request: r.AdoptUnusedDataRequest, source: Source
-) -> ReplaceLostDisk | None:
-    data, state = source.disks[0], node_ctx.state
-    if not (data.uuid and is_shared(state, data.pool)) or data.former_root or data.trash_id:
-        return None
-    is_volume = data.kind is DataKind.VOLUME
-    return plans.plan_replacement(
-        state, data.pool, data.uuid, request.new_name, is_volume=is_volume
-    )
+) -> tuple[UnrecordedData, ReplaceLostDisk] | None:
+    """Return the entry's disk that replaces the lost disk of the requested name, if any."""
+    state, name = node_ctx.state, request.new_name
+    volume = state.volumes.get(name)
+    # An entry of the trash can have all disks of a VM, of which only a volume is lost.
+    former = (each for each in source.disks[1:] if volume and each.uuid == volume.uuid)
+    for data in (source.disks[0], *former):
+        is_volume = data.kind is DataKind.VOLUME
+        body = plans.plan_replacement(
+            state, node_ctx.node, data.pool, data.uuid, name, is_volume=is_volume
+        )
+        if body and data.uuid and not data.former_root:
+            return None if body.node and not upgrade_is_finished(state) else (data, body)
+    return None
+
+
+async def _replace_lost_disk(
+    ctx: CallContext, request: r.AdoptUnusedDataRequest, data: UnrecordedData, body: ReplaceLostDisk
+) -> r.AdoptUnusedDataReply:
+    node_ctx, memo = ctx.node_ctx, _encode(request.new_name, is_vm=not body.volume)
+    _refuse_settings(request, request.tenant)
+    if not body.volume and is_file(data.disk):
+        found = await _measure(node_ctx, data, data.uuid)
+        if found.image_sha256 != node_ctx.state.vms[body.uuid].image_sha256:
+            message = f"VM {request.new_name} has another image than the disk: choose another name"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="new_name")
+    entry = node_ctx.gate.trash.entries.get(data.trash_id)
+    if entry is None or entry.state is not TrashState.TRASHED:
+        return await _commit(ctx, request, body, memo)
+    # At its recorded path, a worker could take the disk for the lost one before the commit. A
+    # volume therefore gets a new UUID, and a root disk moves under its VM's lock.
+    layout = node_ctx.disk_paths.disk_layout(data.pool)
+    if body.volume:
+        body = replace(body, new_uuid=generate_uuid(node_ctx.random))
+    target = layout.volume(body.new_uuid) if body.volume else layout.root_disk(body.uuid)
+    is_locked = bool(body.volume) or entry.data.key == body.uuid
+    async with nullcontext() if is_locked else node_ctx.guest_ports().vm_locks.lock(body.uuid):
+        planned = ctx.dry_run(body)
+        if request.dry_run:
+            return _reply(planned, memo)
+        await node_ctx.hypervisor().storage(data.disk).rename(data.disk, str(target))
+        reply = await _commit(ctx, request, body, memo)
+    with suppress(BlixardError):  # The entry's other files, such as firmware state, expire with it.
+        if not await find_disks(node_ctx.gate.ports, entry.trashed_parts):
+            await node_ctx.gate.trash.forget(entry)
+    return reply
 
 
 async def _plan(

@@ -138,9 +138,9 @@ def replace_lost_disk(
     if "" not in lost_disks(vm):
         raise Refused(Code.FAILED_PRECONDITION, f"the root disk of VM {vm.name} is not lost")
     new = _without_loss(state, vm, "")
-    new = replace(new, root_disk_created=bool(body.pool), snapshots=UNSET, snapshot_scopes=UNSET)
-    if body.pool:
-        location = _adopted_location(state, root_disk(vm), vm, body.pool)
+    new = replace(new, root_disk_created=body.adopts, snapshots=UNSET, snapshot_scopes=UNSET)
+    if body.adopts:
+        location = _adopted_location(state, root_disk(vm), vm, body)
         new = replace(new, spec=replace(vm.spec, pool=body.pool), root_location=location)
     return vm_table.put(state, new), vm.uuid
 
@@ -175,21 +175,27 @@ def _replace_volume(state: ClusterState, body: ReplaceLostDisk) -> ClusterState:
             state, replace(_without_loss(state, vm, name), snapshots=snapshots or UNSET)
         )
     new = replace(old, uuid=body.new_uuid, revision=old.revision + 1, report=VolumeReport())
-    if body.pool:
-        location = _adopted_location(state, volume_disk(old), vm, body.pool)
-        new = as_created(replace(new, pool=body.pool, file_location=location))
+    if body.adopts:
+        location = _adopted_location(state, volume_disk(old), vm, body)
+        new = as_created(replace(new, pool=body.pool or UNSET, file_location=location))
     return replace(
         state, volumes=state.volumes.insert(name, as_created(new) if body.backup else new)
     )
 
 
 def _adopted_location(
-    state: ClusterState, lost: StoredDisk, vm: VmRecord | None, pool: str
+    state: ClusterState, lost: StoredDisk, vm: VmRecord | None, body: ReplaceLostDisk
 ) -> DiskLocation:
+    pool = body.pool
     if reason := access_blocker(state, [pool], lost.node):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="pool")
-    if not state.pools[pool].spec.admits(lost.tenant):
+    if pool and not state.pools[pool].spec.admits(lost.tenant):
         raise Refused(Code.FAILED_PRECONDITION, f"tenant {lost.tenant} may not use pool {pool}")
+    if body.node:
+        if body.node != lost.node:
+            message = f"{lost.name} is on node {lost.node}, and the disk is on node {body.node}"
+            raise Refused(Code.FAILED_PRECONDITION, message)
+        return DiskLocation(pool=pool, turn=lost.location.turn + 1)
     if vm is not None and vm.spec.protect.copies:
         message = f"a VM with replicas cannot use the shared pool {pool}: set protect.copies to 0"
         raise Refused(Code.FAILED_PRECONDITION, message)
@@ -244,6 +250,6 @@ def audit_fields(
     """Return the audit fields: what replaces the lost disk."""
     if body.firmware_state:
         return ("firmware_state", f"backup={body.backup}" if body.backup else "blank")
-    if body.pool:
-        return ("adopted", f"pool={body.pool}")
+    if body.adopts:
+        return ("adopted", f"pool={body.pool}" if body.pool else f"node={body.node}")
     return (f"backup={body.backup}" if body.backup else "blank_disk",)

@@ -24,6 +24,7 @@ from blixard.reconcile.deletion.rules import Cause
 from blixard.reconcile.unused.finder import Finder
 from blixard.services.unused import listing, selection
 from blixard.state.liveness import unreachable_reason
+from blixard.state.vm.lost_disks import lost_disks
 from tests.support.clusters import records
 from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
 from tests.support.storage.local_pool import (
@@ -175,6 +176,81 @@ async def test_copy_in_the_trash_becomes_a_second_vm(cluster: OperatedCluster) -
     assert (read_disks(cluster, copy.name), read_disks(cluster, "db")) == (earlier, later)
     assert copy.spec.memory_mib == 64 and copy.spec.nics[0].mac != vm.spec.nics[0].mac
     assert not await listed(cluster)
+
+
+async def lose_disk(cluster: OperatedCluster, file: Path) -> None:
+    file.unlink(missing_ok=True)
+    await cluster.run("vm start db", code=None)
+    await cluster.until(lambda: lost_disks(cluster.vm("db")))
+
+
+@pytest.mark.parametrize("name", ["db", "db-data"])
+@pytest.mark.parametrize("place", ["local pool", "data directory", "trash"])
+async def test_local_copy_replaces_a_lost_disk(
+    cluster: OperatedCluster, name: str, place: str
+) -> None:
+    await create_pool(cluster)
+    is_pooled = place != "local pool"
+    data = await (add_pooled_vm(cluster, "db") if is_pooled else cluster.add_vm("db"))
+    await cluster.run("vm stop db --force")
+    file = disk_files(cluster, "db")[name == "db-data"]
+    layout = cluster["node1"].context.disk_paths.layout("" if is_pooled else "fast")
+    uuid = file.parent.name if name == "db" else file.stem
+    copy = layout.root_disk(uuid) if name == "db" else layout.volume(uuid)
+    copy.parent.mkdir(exist_ok=True)
+    shutil.copy(file, copy)
+    await cluster.run("vm start db")
+    write_texts([file], "newer than the copy")
+    await cluster.run("vm backup create db")
+    await cluster.run("vm stop db --force")
+    if place == "trash":
+        await cluster.run(f"unused delete {uuid} --node node1 --to-trash")
+    await lose_disk(cluster, file)
+
+    (entry,) = (await listed(cluster)).values()
+    await cluster.run(f"unused adopt {entry.id} --node node1 --name {name} --dry-run")
+    assert lost_disks(cluster.vm("db"))
+    await cluster.run(f"unused adopt {entry.id} --node node1 --name {name}")
+    await cluster.run("vm start db")
+    await cluster.run("vm backup create db")
+    assert (read_disks(cluster, "db"), len(cluster.state.vms)) == (data, 1)
+    assert not await listed(cluster)
+
+
+@pytest.mark.parametrize("names", [("db", "db-data"), ("db-data", "db")])
+async def test_vm_gets_its_disks_back_from_the_trash(
+    cluster: OperatedCluster, names: tuple[str, str]
+) -> None:
+    data, context = await cluster.add_vm("db"), cluster["node1"].context
+    await cluster.run("vm stop db --force")
+    vm, files = cluster.vm("db"), cluster.files("db")
+    trashed = guest_data.vm_files(context.disk_paths, vm.uuid, volumes=[files[1].stem])
+    async with context.guest_ports().vm_locks.lock(vm.uuid):
+        await context.gate.admit(trashed, Cause.OBSTRUCTING)
+    await lose_disk(cluster, files[0])
+    entry = (await listed(cluster))["db"]
+    for name in names:
+        await cluster.run(f"unused adopt {entry.id} --node node1 --name {name}")
+    await cluster.run("vm start db")
+    assert read_disks(cluster, "db") == data
+
+
+async def test_unsuitable_copy_does_not_replace_a_lost_disk(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await create_pool(cluster)
+    await cluster.add_vm("db")
+    await cluster.run("vm stop db --force")
+    root, uuid = cluster.files("db")[0], cluster.vm("db").uuid
+    for node in ("node1", "node2"):
+        copy = cluster[node].context.disk_paths.layout("fast").root_disk(uuid)
+        copy.parent.mkdir()
+        shutil.copy(root, copy)
+    await lose_disk(cluster, root)
+    adopt = f"unused adopt {uuid} --name db --node"
+    assert "db is on node node1" in await cluster.run(f"{adopt} node2", code=1)
+    copy = cluster["node1"].context.disk_paths.layout("fast").root_disk(uuid)
+    copy.write_bytes(copy.read_bytes().replace(cluster.vm("db").image_sha256.encode(), b"0" * 64))
+    assert "has another image" in await cluster.run(f"{adopt} node1", code=1)
 
 
 async def test_stale_root_disk_is_deleted_without_the_files_of_its_vm(

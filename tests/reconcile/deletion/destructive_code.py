@@ -132,7 +132,8 @@ EXEMPT = {
         hypervisor/disks/old_disks:_rename hypervisor/disks/staging:take_over
         hypervisor/host/live_disks:publish_draft,withdraw_unmerged
         hypervisor/storage/directory:_rename hypervisor/storage/rbd:rename
-        services/staging/staged_images:finish_images services/unused/adoption:_move
+        services/staging/staged_images:finish_images
+        services/unused/adoption:_move,_replace_lost_disk
         reconcile/deletion/keeping:rename_all reconcile/vm/old_disk_return:put_old_disk_back
     """,
     "removes a base image without clones, which is a cache of the image store": """

@@ -33,7 +33,7 @@ options:
   new_name:
     description:
       - Name of the VM or volume, or C(NAME:VERSION) of the image. The default is the former name.
-      - If the VM or volume with this name has lost its disk, an orphan in a shared pool takes that place.
+      - If the VM or volume with this name has lost its disk, an orphan or trashed disk takes that place.
     type: str
   tenant:
     description: Tenant of the adopted data. The default is its former tenant.
