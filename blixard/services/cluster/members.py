@@ -213,8 +213,8 @@ def _check_removal_during_joint_upgrade(state: ClusterState, name: str) -> None:
             Code.FAILED_PRECONDITION,
             f"only {name} has {loss}. Start the new version on {name}. If its host is lost, return "
             "the other hosts to the former version, and recover the VMs there: see "
-            "docs/getting-started/upgrade.md. Otherwise confirm that the data is lost",
-            field="data_lost",
+            "docs/getting-started/upgrade.md. With data_lost, the removal gives that data up",
+            field="name",
         )
 
 
