@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import shutil
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
-from blixard.hypervisor.host.layout import marker_path
+from blixard.hypervisor.host.files import partial_path
+from blixard.hypervisor.host.layout import Layout, marker_path
 from blixard.model.recovery_point import PointKind
+from blixard.model.vm_recovery import OldDiskCause
 from blixard.reconcile.backup import rollback_check
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.captures import STORE_WAIT_SECONDS
@@ -25,7 +28,7 @@ from tests.daemon.recovery.test_storage_advice import (
     take_snapshot,
     write,
 )
-from tests.support.clusters.operated import OperatedCluster, write_texts
+from tests.support.clusters.operated import OperatedCluster, read_text, write_texts
 
 pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 
@@ -98,6 +101,169 @@ async def test_disks_without_markers_are_not_old(cluster: OperatedCluster) -> No
     await cluster.run("vm start web")
     await assert_runs_with(cluster, "web", data)
     assert markers(cluster, "web") and not await problem_kinds(cluster, "vm/web")
+
+
+@pytest.mark.parametrize("disk", [0, 1], ids=["root", "volume"])
+async def test_disk_of_unknown_age_keeps_the_replica(cluster: OperatedCluster, disk: int) -> None:
+    await cluster.add_hosts("node2")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    newer = write(cluster, "web", "newer")
+    await replicate(cluster, "web")
+    await cluster.run("vm stop web")
+    paths = files(cluster, "web")
+    await cluster["node1"].power_off()
+    older = write_texts(paths, "older")
+    marker_path(paths[disk]).unlink()
+    await cluster.bring_back("node1")
+    await cluster.run("vm start web")
+    await replicate(cluster, "web")
+    await assert_runs_with(cluster, "web", older)
+
+    (kept,) = cluster.state.old_disks.values()
+    assert (kept.node, kept.cause, kept.expires_at_ms) == ("node2", OldDiskCause.REPLICA, 0)
+    await cluster.run(f"vm recover web --old-disk {kept.id}")
+    await assert_runs_with(cluster, "web", newer)
+
+
+async def test_transfer_that_finds_no_marker_keeps_the_replica_once(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.add_hosts("node2")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    replicated = write(cluster, "web", "replicated")
+    await replicate(cluster, "web")
+    marker = marker_path(files(cluster, "web")[0])
+    marker.unlink()
+    partial_path(marker).mkdir()  # No new marker can be written.
+    for text in ("first", "second", "third"):
+        write(cluster, "web", text)
+        await replicate(cluster, "web")
+    (kept,) = cluster.state.old_disks.values()
+    assert (list(map(read_text, kept.paths)), marker.exists()) == (replicated, False)
+
+
+async def test_ordinary_changes_keep_no_replica(cluster: OperatedCluster) -> None:
+    async def assert_replica_is_replaced() -> None:
+        write(cluster, "web", f"after {cluster.vm('web').revision}")
+        await replicate(cluster, "web")
+        assert OldDiskCause.REPLICA not in {d.cause for d in cluster.state.old_disks.values()}
+        assert not (cluster.vm("web").diverged_replicas or cluster.vm("web").rollback)
+
+    await cluster.add_hosts("node2", "node3")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    await replicate(cluster, "web")
+    await cluster.run("vm backup create web")
+
+    await cluster["node1"].stop()
+    layout = Layout(drive(cluster, "node1"))
+    layout.former_capture_marker("vm").parent.mkdir(exist_ok=True)
+    for marker in list(drive(cluster, "node1").rglob("*.age")):  # as version 0.19.0 has them
+        is_root = marker.parent != layout.volumes
+        name = f"vm-{marker.parent.name}" if is_root else f"volume-{marker.name.split('.')[0]}"
+        marker.rename(layout.former_capture_marker(name))
+    await cluster.bring_back("node1")
+    await assert_replica_is_replaced()
+
+    for pool in ("default", "fast"):
+        await cluster.run(f"volume move web-data --pool {pool}")
+    await assert_replica_is_replaced()
+    await cluster.run("vm migrate web --to node2")
+    await assert_replica_is_replaced()
+    await cluster.run("vm stop web")
+    await cluster.run("vm backup restore web --replace --start")
+    await assert_replica_is_replaced()
+    await cluster.run("vm backup create web")
+    (former,) = cluster.state.old_disks
+    await cluster.run(f"vm recover web --old-disk {former}")
+    await assert_replica_is_replaced()
+    await cluster.lose("node2")
+    await cluster.run("vm recover web --host-is-off")
+    await assert_replica_is_replaced()
+
+
+def markers_without_disk(cluster: OperatedCluster) -> list[Path]:
+    return [path for path in cluster.root.rglob("*.age") if not path.with_suffix("").exists()]
+
+
+@pytest.mark.parametrize("options", ["", "--keep-volumes"])
+async def test_return_to_an_old_disk_is_no_rollback(cluster: OperatedCluster, options: str) -> None:
+    await cluster.add_hosts("node2")
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    await cluster.run("vm backup create web")
+    root, _ = write(cluster, "web", "former")
+    await cluster.run("vm stop web")
+    await cluster.run(f"vm backup restore web --replace --start {options}")
+    (former,) = cluster.state.old_disks
+    write(cluster, "web", "newer")
+    await cluster.run("vm backup create web")
+    await replicate(cluster, "web")
+
+    await cluster.run(f"vm recover web --old-disk {former}")
+    await cluster["node1"].restart()
+    await cluster.run("vm backup create web")
+    await replicate(cluster, "web")
+    assert read_text(files(cluster, "web")[0]) == root
+    assert "vm_rolled_back" not in await problem_kinds(cluster, "vm/web")
+    assert not markers_without_disk(cluster)
+
+
+async def test_restore_leaves_no_marker_of_the_former_volume(cluster: OperatedCluster) -> None:
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    await cluster.run("vm stop web")
+    marker = marker_path(cluster.files("web")[1])
+    marker.write_text(f"{2**62}\n")
+    await cluster.run("vm backup restore web --replace --start")
+    assert not markers_without_disk(cluster)
+    assert not any(str(2**62)[:-2] in path.read_text() for path in cluster.root.rglob("*.age"))
+
+
+@pytest.mark.parametrize("verb", ["adopt", "delete"])
+async def test_marker_follows_a_volume_through_the_trash(
+    cluster: OperatedCluster, verb: str
+) -> None:
+    await cluster.add_vm("web")
+    await cluster.run("vm backup create web")
+    volume = cluster.files("web")[1]
+    orphan = Path(shutil.copy(volume, volume.with_stem(str(uuid4()))))
+    marker_path(orphan).write_text("7\n")
+
+    await cluster.run(f"unused delete {orphan.stem} --node node1 --to-trash")
+    (entry,) = (await cluster.client.unused_data()).entries
+    assert marker_path(Path(*entry.paths)).read_text() == "7\n"
+    if verb == "adopt":
+        await cluster.run(f"unused adopt {entry.id} --node node1 --name found")
+        assert marker_path(orphan).read_text() == "7\n"
+    else:
+        await cluster.run(f"unused delete {entry.id} --node node1")
+    assert not markers_without_disk(cluster)
+
+
+async def test_adopted_older_disks_are_no_rollback(cluster: OperatedCluster) -> None:
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    older, uuid = write(cluster, "web", "older"), cluster.vm("web").uuid
+    await cluster.run("vm stop web")
+    snapshot = take_snapshot(drive(cluster, "node1")).rename(cluster.root / "snapshot")
+    await cluster.run("vm start web")
+    write(cluster, "web", "newer")
+    await cluster.run("vm backup create web")
+    await cluster.run("vm delete web --force")
+    await cluster.run("volume delete web-data")
+    await cluster["node1"].stop()
+    roll_back(drive(cluster, "node1"), snapshot)
+    await cluster["node1"].start()
+
+    await cluster.run(f"unused adopt {uuid} --node node1")
+    await cluster["node1"].restart()
+    await cluster.run("vm start web")
+    await cluster.run("vm backup create web")
+    await assert_runs_with(cluster, "web", older)
+    assert not await problem_kinds(cluster, "vm/web")
 
 
 async def test_copy_of_a_stopped_guest_is_as_new_as_later_captures(

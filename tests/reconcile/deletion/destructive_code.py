@@ -132,7 +132,8 @@ EXEMPT = {
         hypervisor/disks/old_disks:_rename hypervisor/disks/staging:take_over
         hypervisor/host/live_disks:publish_draft,withdraw_unmerged
         hypervisor/storage/directory:_rename hypervisor/storage/rbd:rename
-        services/staging/staged_images:finish_images services/unused/adoption:_move
+        services/staging/staged_images:finish_images
+        services/unused/adoption:_move,_replace_lost_disk
         reconcile/deletion/keeping:rename_all reconcile/vm/old_disk_return:put_old_disk_back
     """,
     "removes a base image without clones, which is a cache of the image store": """
@@ -169,7 +170,8 @@ EXEMPT = {
         services/importing/adopt:_copy_disks services/staging/restore_journal:remove_journal
     """,
     "writes only the node's own records or generated files": """
-        hypervisor/host/capture_markers:advance hypervisor/disks/old_disks:_set_volume_aside
+        hypervisor/host/capture_markers:advance,hand_over,remove
+        hypervisor/disks/old_disks:_set_volume_aside
         reconcile/vm/cloud_init_results:_write
         hypervisor/disks/staging:_add_image hypervisor/host/domain_dir:_write_if_changed
         hypervisor/host/lock_process:_hold,_is_locked hypervisor/host/permit_files:_write
