@@ -157,7 +157,8 @@ class PoolReport(Value, frozen=True):
     says why the node cannot use the pool now. `fencing` is set from level 19 on, and
     keeps its last value while there is a problem. From level 21 on, `is_hung` says whether
     the problem of a directory pool is a mount that blocks. From level 23 on, `is_empty` is
-    True if the pool's path is mounted and lacks the node's token file.
+    True if the pool's path is mounted and lacks the node's token file. From level 24 on,
+    `found_disks` then has the UUIDs of the recorded disks that are on that storage nevertheless.
 
     In an RBD pool, `token` identifies the Ceph cluster and its pool, and `warning` says why a pool
     that the node can use may stall its guests. `may_blocklist` says whether the node can fence
@@ -173,6 +174,7 @@ class PoolReport(Value, frozen=True):
     may_blocklist: bool | UnsetType = UNSET
     is_hung: bool | UnsetType = UNSET
     is_empty: bool | UnsetType = UNSET
+    found_disks: tuple[str, ...] | UnsetType = UNSET
 
 
 class PoolRecord(Value, frozen=True):

@@ -8,6 +8,13 @@ from blixard.model.base import Value
 
 HAS_DRIVE_OF = "has the drive of"
 """Marks the problem of a pool whose path has the files of another member."""
+HAS_FORMER_DISKS = "has its former storage again, with"
+"""Marks the problem of a pool whose path has the disks from before an acceptance."""
+
+
+def former_disks(problem: str) -> str:
+    """Return the disks that a pool's problem names after `HAS_FORMER_DISKS`, or ''."""
+    return problem.partition(f"{HAS_FORMER_DISKS} ")[2].partition(". ")[0]
 
 
 class UnusedKind(StrEnum):

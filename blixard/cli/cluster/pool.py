@@ -18,6 +18,7 @@ from blixard.model.errors import invalid
 from blixard.model.pool import Pool, PoolFencing, PoolNode, PoolSpec
 from blixard.model.pool_drivers import PoolDriver
 from blixard.model.syntax.sizes import format_bytes, format_mib
+from blixard.model.unused_data import former_disks
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the pool.")]
 Name = Annotated[
@@ -211,16 +212,24 @@ async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None
     session.show_result({}, f"{name} is deleted")
 
 
+def _accepted_as(pool: Pool | None, node: str) -> str:
+    """Describe the storage that awaits an acceptance."""
+    nodes = (each for each in pool.nodes if pool.spec.shared or each.node == node) if pool else ()
+    content = next(filter(None, (former_disks(each.problem) for each in nodes)), "")
+    return f"its former storage, with {content}" if content else "empty"
+
+
 async def _name_lost_disks(session: Session, arguments: dict[str, Any]) -> None:
     name, node = arguments["name"], arguments["node"]
     reply = await session.client.accept_empty_pool(name, node=node, dry_run=True)
     owners = [*(f"VM {vm}" for vm in reply.vms), *(f"volume {each}" for each in reply.volumes)]
+    arguments["kind"] = _accepted_as(reply.pool, node)
     arguments["losses"] = f", and record the disks of {', '.join(owners)} as lost" * bool(owners)
 
 
 @command(
     "pool accept-empty",
-    prompt="Accept the storage of pool {name} as empty{losses}",
+    prompt="Accept the storage of pool {name} as {kind}{losses}",
     resolve_arguments=_name_lost_disks,
 )
 async def accept_empty(
@@ -244,8 +253,9 @@ async def accept_empty(
     Examples:
         blixard pool accept-empty fast --node node2 --yes
     """
+    kind = _accepted_as(await session.client.pool(name), node)
     reply = await session.client.accept_empty_pool(name, node=node)
-    lines = [f"{name} is accepted as empty" if reply.changed else f"{name} is not empty"]
+    lines = [f"{name} is accepted as {kind}" if reply.changed else f"{name} is not empty"]
     for label, names in (("VMs with lost disks", reply.vms), ("lost volumes", reply.volumes)):
         if names:
             lines.append(f"{label}: {', '.join(names)}")

@@ -18,34 +18,37 @@ from pathlib import Path
 from typing import NamedTuple
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.host import pools as pool_files
-from blixard.hypervisor.host.layout import root_of
+from blixard.hypervisor.host.layout import Layout, root_of
 from blixard.model.errors import BlixardError
 from blixard.model.pool import PoolRecord, PoolReport
 from blixard.model.replicated.pools import ReportPool
-from blixard.model.unused_data import HAS_DRIVE_OF
+from blixard.model.unused_data import HAS_DRIVE_OF, HAS_FORMER_DISKS
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.host.ceph_client_loop import CephClientLoop
 from blixard.reconcile.host.disk_space_loop import is_close
 from blixard.reconcile.pools.access import HungPoolError
 from blixard.reconcile.pools.lock_tester import LockTester
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.reconcile.unused.files import list_former_roots
+from blixard.reconcile.unused.files import list_disk_uuids, list_former_roots
 from blixard.reconcile.vm.image_copies import ImageCopier
 from blixard.reconcile.vm.lost_locks import LostLockRecovery
 from blixard.reconcile.vm.takeover import FailoverFiles
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import disks_of
 from blixard.state.pools.fencing import report_of, verdict
-from blixard.state.vm.empty_pools import accept_command
+from blixard.state.vm.empty_pools import accept_command, affected_disks
 
 _log = structlog.get_logger(__name__)
 
 INTERVAL_SECONDS = 5.0
+_NAMES_SHOWN = 10
 
 
 def needs_report(recorded: PoolReport | None, current: PoolReport) -> bool:
@@ -148,11 +151,15 @@ class PoolLoop:
 
     async def _run(self, name: str, wakeup: asyncio.Event, tester: LockTester) -> None:
         new_token, failover_files = secrets.token_hex(16), FailoverFiles(self._ports)
+        node, used_token = self._ports.node, ""
         try:
-            while name in self._ports.state().pools:
+            while pool := self._ports.state().pools.get(name):
                 wakeup.clear()
+                if node in pool.verified and _token(pool, node) == new_token:
+                    # Each accepted drive needs a token of its own, or a former drive would pass.
+                    used_token, new_token = new_token, secrets.token_hex(16)
                 try:
-                    if await self._examine(name, new_token, tester):
+                    if await self._examine(name, new_token, used_token, tester):
                         for error in await failover_files.save_all(name):
                             _log.warning("failed to save a VM's files in its pool", error=error)
                 except BlixardError as error:
@@ -184,7 +191,9 @@ class PoolLoop:
         finally:
             self._metrics.forget(name)
 
-    async def _examine(self, name: str, new_token: str, tester: LockTester) -> bool:
+    async def _examine(
+        self, name: str, new_token: str, used_token: str, tester: LockTester
+    ) -> bool:
         """Examine a pool and report a change. Return whether this node can use the pool."""
         ports, node = self._ports, self._ports.node
         if not _token(ports.state().pools[name], node):
@@ -198,6 +207,8 @@ class PoolLoop:
         try:
             await ports.pools.notice_remount(pool)
             if not token:
+                if used_token:  # A restored state from before the acceptance looks for that token.
+                    await self._attach(pool, used_token)
                 await self._attach(pool, new_token)
                 token = new_token
             size_mib, free_mib = await ports.pools.probe(pool, token)
@@ -231,14 +242,33 @@ class PoolLoop:
         try:
             find = partial(list_former_roots, state, node, pool)
             roots = await self._ports.pools.examine(pool, "drives", find)
+            list_own = partial(list_disk_uuids, Layout(root_of(pool, node)))
+            uuids = await self._ports.pools.examine(pool, "former disks", list_own)
         except BlixardError:
             return report
         for root in (each for each in roots if each.member):
             problem = f"{pool.spec.path} {HAS_DRIVE_OF} {root.member}"
             if root.is_current and not unreachable_reason(state, root.member):
                 return replace(report, problem=f"{problem}: move that drive back to its host")
+        if uuids:
+            return self._as_former(pool, report, uuids)
         advice = f"If the storage was replaced, run {accept_command(pool, node)}"
         return replace(report, problem=f"{problem}. {advice}", is_empty=True)
+
+    def _as_former(self, pool: PoolRecord, report: PoolReport, uuids: set[str]) -> PoolReport:
+        """Offer to accept storage that has the disks with these UUIDs, but an outdated token."""
+        state, node = self._ports.state(), self._ports.node
+        found = [disk for disk in affected_disks(state, pool, node) if disk.ref.uuid in uuids]
+        names = [f"{'volume' if disk.ref.volume else 'VM'} {disk.name}" for disk in found]
+        if len(names) > _NAMES_SHOWN:
+            names[_NAMES_SHOWN:] = [f"and {len(names) - _NAMES_SHOWN} more"]
+        content = f"the disks of {', '.join(names)}" if names else "disks that no VM uses there"
+        problem = (
+            f"{pool.spec.path} {HAS_FORMER_DISKS} {content}. To use that storage, run "
+            f"{accept_command(pool, node)}"
+        )
+        recorded = tuple(disk.ref.uuid for disk in found if upgrade_is_finished(state))
+        return replace(report, problem=problem, is_empty=True, found_disks=recorded or UNSET)
 
     async def _is_empty(self, pool: PoolRecord, token: str) -> bool:
         ports, root = self._ports, root_of(pool, self._ports.node)

@@ -72,6 +72,11 @@ def list_data(layout: Layout, omitted: Collection[str] = ()) -> list[ListedData]
     ]
 
 
+def list_disk_uuids(layout: Layout) -> set[str]:
+    """Return the UUIDs of the root disks and volumes."""
+    return {data.uuid for data in list_data(layout) if data.kind is not DataKind.REPLICA} - {""}
+
+
 def list_claimed_uuids(data: Layout) -> set[str]:
     """Return the UUIDs of the volumes that a staged restore may still need."""
     staged = (path for path in data.vms.glob("*") if not _is_guest_data(path))

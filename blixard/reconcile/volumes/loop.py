@@ -26,7 +26,7 @@ from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
 from blixard.reconcile.volumes.moves import VolumeMoves
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Resource
-from blixard.state.pools.disks import volume_disk
+from blixard.state.pools.disks import problem_on, volume_disk
 from blixard.state.vm.volume_moves import pending_move
 
 _log = structlog.get_logger(__name__)
@@ -64,11 +64,15 @@ class VolumeLoop:
 
     async def _watch_state(self) -> None:
         revisions: dict[str, tuple[object, ...]] = {}
-        async for _ in self._ports.watch(lambda: (self._ports.state().volumes,)):
-            volumes = self._ports.state().volumes
+        state, usable = self._ports.state, set[str]()
+        async for _ in self._ports.watch(lambda: (state().volumes, state().pools)):
+            volumes, pools, before = state().volumes, state().pools, usable
+            usable = {name for name in pools if not problem_on(pools[name], self._ports.node)}
+            # The workers of an unavailable pool may be waiting for a distant retry.
+            returned = usable - before
             local = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
             for uuid, volume in local.items():
-                if revisions.get(uuid) != _version(volume):
+                if revisions.get(uuid) != _version(volume) or volume.location.pool in returned:
                     self._wake_worker(volume)
             for uuid in revisions.keys() - local.keys():
                 await self._workers.pop(uuid).close()

@@ -13,7 +13,7 @@ from blixard.services.pools.service import pool_view, require_pool, wait_until_e
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import problem_on
-from blixard.state.vm.empty_pools import affected_disks
+from blixard.state.vm.empty_pools import affected_disks, empty_nodes
 
 _memo_decoder = msgspec.msgpack.Decoder(tuple[tuple[str, ...], tuple[str, ...]])
 
@@ -63,7 +63,9 @@ def _selected_nodes(state: ClusterState, pool: PoolRecord, node: str) -> list[st
 
 def _lost_names(state: ClusterState, pool: PoolRecord, node: str) -> tuple[list[str], list[str]]:
     """Return the names of the VMs that lose a disk, and of the lost volumes."""
-    disks = affected_disks(state, pool, node)
+    reports = (pool.reports[each] for each in empty_nodes(state, pool) if node in {"", each})
+    found = {uuid for report in reports for uuid in report.found_disks or ()}
+    disks = [disk for disk in affected_disks(state, pool, node) if disk.ref.uuid not in found]
     volumes = [disk.name for disk in disks if disk.ref.volume]
     vms = {disk.name for disk in disks if not disk.ref.volume}
     vms.update(vm.name for vm in map(state.vm_by_volume, volumes) if vm)

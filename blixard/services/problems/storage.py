@@ -12,7 +12,7 @@ from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.tenant import SHARED
-from blixard.model.unused_data import HAS_DRIVE_OF
+from blixard.model.unused_data import HAS_DRIVE_OF, former_disks
 from blixard.model.vm_recovery import OldDiskCause, OldDiskRecord
 from blixard.model.volume import MIB
 from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
@@ -51,7 +51,8 @@ def pools(facts: Facts) -> Iterator[Problem]:
             nodes = [node for node in pool.reports if not unreachable_since(state, node)]
             empty_nodes = empty_pools.empty_nodes(state, pool)
             others = [node for node in nodes if node not in empty_nodes]
-            yield from _empty(facts, pool, empty_nodes, in_use)
+            former = [node for node in empty_nodes if former_disks(disks.problem_on(pool, node))]
+            yield from _empty(facts, pool, empty_nodes, former, in_use)
             yield from _unavailable(facts, pool, others, in_use)
             yield from _unsafe(facts, pool, nodes, has_ha_vms=pool.spec.name in ha_pools)
             yield from _degraded(facts, pool, nodes)
@@ -59,8 +60,13 @@ def pools(facts: Facts) -> Iterator[Problem]:
 
 
 def _empty(
-    facts: Facts, pool: PoolRecord, nodes: list[str], in_use: set[tuple[str, str]]
+    facts: Facts,
+    pool: PoolRecord,
+    nodes: list[str],
+    former: list[str],
+    in_use: set[tuple[str, str]],
 ) -> Iterator[Problem]:
+    """Report the storage that needs an acceptance. The nodes in `former` have found disks there."""
     if not nodes:
         return
     name, storage = pool.spec.name, "export" if pool.spec.shared else "drive"
@@ -71,16 +77,29 @@ def _empty(
         for node in nodes
         if HAS_DRIVE_OF in (problem := disks.problem_on(pool, node))
     )
+    contents = [
+        f"on {node}, the former {storage} has {former_disks(disks.problem_on(pool, node))}"
+        for node in former
+    ]
+    summary = f"pool {name} is empty on {join_names(nodes)}"
+    details = [f"{pool.spec.path} does not contain the pool's files", *drives, *contents]
+    remedy = (
+        f"if the pool's file system still exists, mount it. If the {storage} was replaced, run "
+        f"{' and '.join(commands)}, which records the disks that were there as lost"
+    )
+    if former == nodes:
+        summary, details = f"pool {name} has a former {storage} on {join_names(nodes)}", contents
+        remedy = (
+            f"to use that {storage} again, run {' and '.join(commands)}, which records only the "
+            f"disks that it lacks as lost. Otherwise mount the {storage} that was accepted last"
+        )
     yield Problem(
         kind=ProblemKind.POOL_EMPTY,
         subject=f"pool/{name}",
         severity=Severity.CRITICAL if has_disks else Severity.WARNING,
-        summary=f"pool {name} is empty on {join_names(nodes)}",
-        detail="; ".join((f"{pool.spec.path} does not contain the pool's files", *drives)),
-        remedy=facts.privileged(
-            f"if the pool's file system still exists, mount it. If the {storage} was replaced, run "
-            f"{' and '.join(commands)}, which records the disks that were there as lost"
-        ),
+        summary=summary,
+        detail="; ".join(details),
+        remedy=facts.privileged(remedy),
         node=nodes[0] if len(nodes) == 1 and not pool.spec.shared else "",
         tenant=pool.spec.tenant,
     )

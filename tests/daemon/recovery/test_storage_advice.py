@@ -342,9 +342,44 @@ async def test_mistaken_acceptance_loses_nothing(cluster: OperatedCluster) -> No
     await cluster["node1"].stop()
     roll_back(directory, unmounted)
     await cluster["node1"].start()
-    await cluster.until(lambda: not cluster.vm("web").disk_damage or is_empty(cluster))
-    await cluster.run("pool accept-empty fast --node node1")
+    await cluster.until(lambda: is_empty(cluster))
+    problem, content = await cluster.problem("pool_empty", "pool/fast"), "VM web, volume web-data"
+    assert "former drive" in problem.summary and content in problem.detail
+    assert "mount it" not in problem.remedy
+    output = await cluster.run_advice(problem)
+    assert f"former storage, with the disks of {content}" in output and "lost" not in output
     await cluster.until_cleared(lost)
+    await cluster.run("vm start web")
+    await assert_runs_with(cluster, "web", data)
+
+
+async def test_former_drive_is_noticed_without_a_restart(cluster: OperatedCluster) -> None:
+    await add_pool(cluster)
+    await add_vm(cluster, "web")
+    await cluster.run("volume create spare --size 1MiB --pool fast --node node1")
+    await cluster.run("vm backup create web")
+    data, directory = write(cluster, "web", "newest"), drive(cluster, "node1")
+    former_uuid = cluster.state.volumes["web-data"].uuid
+    await cluster.run("vm stop web")
+    unmounted = directory.rename(cluster.root / "unmounted")
+    await cluster.follow("pool_empty", "pool/fast")
+    await cluster.run("cluster recovery restore-vms --node node1")
+    await cluster.run("vm start web")
+    write(cluster, "web", "on the new drive")
+    await cluster.run("vm backup create web")
+    await cluster.run("vm stop web")
+    roll_back(directory, unmounted)
+
+    await cluster.until(lambda: is_empty(cluster))
+    output = await cluster.run_advice(await cluster.problem("pool_empty", "pool/fast"))
+    assert "disks of volume spare, VM web\n" in output and "lost volumes: web-data" in output
+    await cluster.until(lambda: not cluster.state.volumes["spare"].report.lost)
+    await cluster.problem("vm_disk_lost", "vm/web")
+    entries = (await cluster.client.unused_data(node="node1")).entries
+    (orphan,) = (entry for entry in entries if entry.uuid == former_uuid)
+    await cluster.run(f"unused adopt {orphan.id} --node node1 --name web-data")
+    await cluster.problem("vm_rolled_back", "vm/web")
+    await cluster.run("vm recover web --keep-disks")
     await cluster.run("vm start web")
     await assert_runs_with(cluster, "web", data)
 
