@@ -25,6 +25,7 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.unused.expected import expected_on
 from blixard.reconcile.unused.files import list_claimed_uuids, list_members_disks
 from blixard.reconcile.vm.plan import is_off
+from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import problem_on
 from blixard.state.pools.orphans import is_misplaced, is_restoring, is_unscanned
 
@@ -49,12 +50,13 @@ class StrayLoop:
         self._on_failure = on_failure
         self._tasks: list[asyncio.Task[None]] = []
         self._wakeup = asyncio.Event()
+        self._drives_changed = asyncio.Event()
         self.misplaced: dict[str, bool] = {}
         self.orphans: dict[str, tuple[str, ...]] = {}
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
-        for work in (self._watch_domains, self._watch_pools):
+        for work in (self._watch_domains, self._watch_pools, self._watch_drives):
             self._tasks.append(spawn_restarting(work, name="strays", on_failure=self._on_failure))
 
     async def close(self) -> None:
@@ -101,6 +103,11 @@ class StrayLoop:
     async def _watch_pools(self) -> None:
         due_at: dict[str, float] = {}
         while True:
+            if self._drives_changed.is_set():
+                self._drives_changed.clear()
+                for pool in self._ports.state().pools.values():
+                    if not pool.spec.shared:
+                        due_at.pop(pool.id, None)
             for pool in self._ports.state().pools.values():
                 is_due = due_at.get(pool.id, 0.0) <= time.monotonic()
                 if is_due and not problem_on(pool, self._ports.node):
@@ -109,7 +116,21 @@ class StrayLoop:
                         is_watched = await self.find_orphans(pool) and not pool.spec.shared
                         wait = DOMAIN_SECONDS if is_watched else POOL_SECONDS
                         due_at[pool.id] = time.monotonic() + wait
-            await asyncio.sleep(RETRY_SECONDS)
+            await wait_for_event(self._drives_changed, RETRY_SECONDS)
+
+    async def _watch_drives(self) -> None:
+        """Notice what makes a member's directory unused data, or ends that: see `FormerRoot`."""
+        state, seen = self._ports.state, None
+        async for _ in self._ports.watch(lambda: (state().pools, state().nodes)):
+            drives = {
+                (pool.id, node, report.token)
+                for pool in state().pools.values()
+                for node, report in pool.reports.items()
+                if not (pool.spec.shared or report.problem or unreachable_reason(state(), node))
+            }
+            if seen is not None and drives != seen:
+                self._drives_changed.set()
+            seen = drives
 
     async def _watch_domains(self) -> None:
         while True:

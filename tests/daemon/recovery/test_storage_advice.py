@@ -384,5 +384,23 @@ async def test_former_drive_is_noticed_without_a_restart(cluster: OperatedCluste
     await assert_runs_with(cluster, "web", data)
 
 
+async def test_copy_that_is_gone_does_not_block_a_restore(cluster: OperatedCluster) -> None:
+    """All nodes have the pool's path, so node1 sees the directory of node2."""
+    await cluster.add_hosts("node2", "node3")
+    await add_pool(cluster)
+    await add_vm(cluster, "web", "node2")
+    data, directory = write(cluster, "web", "first"), drive(cluster, "node2")
+    await cluster.run("vm backup create web")
+    await cluster.run("vm stop web")
+    await cluster.lose("node2")
+    assert "other_node" in await cluster.run("unused list --node node1 -o json")
+    shutil.rmtree(directory)
+    await cluster.bring_back("node2")
+    await cluster.follow("pool_empty", "pool/fast")
+    await cluster.run("cluster recovery restore-vms --node node2")
+    await cluster.run("vm start web")
+    await assert_runs_with(cluster, "web", data)
+
+
 def is_empty(cluster: OperatedCluster) -> bool:
     return bool(cluster.state.pools["fast"].reports["node1"].is_empty)
