@@ -24,6 +24,7 @@ from blixard.hypervisor.host.mounts import mount_ids, read_mount
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pool import LEGACY_HUNG_TEXT, PoolMount, PoolRecord, PoolSpec
 from blixard.model.replicated.secret import ceph_key_of
+from blixard.model.unused_data import HAS_DRIVE_OF, HAS_FORMER_DISKS
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
@@ -168,7 +169,12 @@ class PoolAccess:
             try:
                 await self.probe(pool, pool.reports[self._node].token)
             except BlixardError as error:
-                return pools.unavailable_message(name, self._node, error.message)
+                problem, reported = error.message, pool.reports[self._node].problem
+                # Only the pool's loop has looked which drive is mounted in place of the right one.
+                is_other_drive = HAS_DRIVE_OF in reported or HAS_FORMER_DISKS in reported
+                if is_other_drive and not isinstance(error, HungPoolError):
+                    problem = reported
+                return pools.unavailable_message(name, self._node, problem)
         return ""
 
     async def require(self, disks: Iterable[StoredDisk]) -> None:

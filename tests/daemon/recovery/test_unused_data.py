@@ -535,7 +535,7 @@ async def test_drive_that_another_member_misses_is_not_accepted(
     await cluster.until(lambda: cluster.state.pools["fast"].reports["node2"].problem)
     shutil.rmtree(own)
     await cluster.until(lambda: cluster.state.pools["fast"].reports["node1"].problem)
-    for command in ("status", "pool accept-empty fast --node node1"):
+    for command in ("status", "pool accept-empty fast --node node1", "unused list --node node1"):
         assert "has the drive of node2: move" in await cluster.run(command, code=None)
     assert not own.exists()
 
