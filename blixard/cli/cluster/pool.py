@@ -214,7 +214,7 @@ async def delete(session: Session, name: Name, if_tenant: IfTenant = "") -> None
 
 def _accepted_as(pool: Pool | None, node: str) -> str:
     """Describe the storage that awaits an acceptance."""
-    nodes = (each for each in pool.nodes if pool.spec.shared or each.node == node) if pool else ()
+    nodes = [each for each in pool.nodes if pool.spec.shared or each.node == node] if pool else []
     content = next(filter(None, (former_disks(each.problem) for each in nodes)), "")
     return f"its former storage, with {content}" if content else "empty"
 

@@ -120,7 +120,8 @@ class StrayLoop:
 
     async def _watch_drives(self) -> None:
         """Notice what makes a member's directory unused data, or ends that: see `FormerRoot`."""
-        state, seen = self._ports.state, None
+        state = self._ports.state
+        seen: set[tuple[str, str, str]] | None = None
         async for _ in self._ports.watch(lambda: (state().pools, state().nodes)):
             drives = {
                 (pool.id, node, report.token)

@@ -353,7 +353,11 @@ async def test_mistaken_acceptance_loses_nothing(cluster: OperatedCluster) -> No
     await assert_runs_with(cluster, "web", data)
 
 
-async def test_former_drive_is_noticed_without_a_restart(cluster: OperatedCluster) -> None:
+async def test_former_drive_is_noticed_without_a_restart(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A volume must not depend on a retry to notice that its pool is back.
+    monkeypatch.setattr("blixard.reconcile.volumes.loop.RETRY_SECONDS", (3600.0,))
     await add_pool(cluster)
     await add_vm(cluster, "web")
     await cluster.run("volume create spare --size 1MiB --pool fast --node node1")
@@ -375,6 +379,7 @@ async def test_former_drive_is_noticed_without_a_restart(cluster: OperatedCluste
     assert "disks of volume spare, VM web\n" in output and "lost volumes: web-data" in output
     await cluster.until(lambda: not cluster.state.volumes["spare"].report.lost)
     await cluster.problem("vm_disk_lost", "vm/web")
+    await cluster.problem("orphaned_disks", "pool/fast")
     entries = (await cluster.client.unused_data(node="node1")).entries
     (orphan,) = (entry for entry in entries if entry.uuid == former_uuid)
     await cluster.run(f"unused adopt {orphan.id} --node node1 --name web-data")
