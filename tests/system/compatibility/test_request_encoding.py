@@ -16,6 +16,11 @@ from tests.support.programs.released_versions import extract_version
 from tests.system.compatibility.test_data import differences
 from tests.system.compatibility.version import LAST_RELEASE, run_with
 
+REMOVED_METHODS = (
+    *("ListTrash", "AddToTrash", "RestoreFromTrash", "PurgeTrash"),
+    *("ListOrphanedDisks", "AdoptDisk", "DiscardForeignDomain"),
+)
+"""Each has an upgrade step in the changelog."""
 PRINT_DEFAULTS = """
 import msgspec
 from blixard.schema.methods import METHODS
@@ -47,4 +52,6 @@ def test_omitted_fields_have_their_released_defaults(tmp_path: Path) -> None:
         for program in (extract_version(LAST_RELEASE.commit, tmp_path / "earlier"), ROOT)
     )
     assert len(released) > 150 and "NicSpec" in released
-    assert list(differences(released, current)) == []
+    remaining = {name: defaults for name, defaults in released.items() if name in current}
+    assert released.keys() - remaining.keys() == {f"{name}Request" for name in REMOVED_METHODS}
+    assert list(differences(remaining, current)) == []
