@@ -13,7 +13,7 @@
     blixard_survey: "{{ blixard_surveyed.stdout | from_json }}"
   when: blixard_surveyed is reachable
 
-- name: Refuse a cluster that is too old for a rolling upgrade
+- name: Refuse a cluster that is too old for a rolling upgrade # noqa: jinja[spacing]
   ansible.builtin.fail:
     msg: >-
       Nothing was changed.
