@@ -109,6 +109,7 @@ class OldDiskOrigin(Value, frozen=True):
     :param expires_at_ms: UNSET if the old disk stays until someone deletes it.
     :param detached: by UUID, the VM's volumes that the restore or return has detached and left
         unchanged. A return to this old disk attaches them again.
+    :param storage_replaced: True once other storage was accepted for one of the `pools`.
     """
 
     data_at_ms: int
@@ -123,6 +124,7 @@ class OldDiskOrigin(Value, frozen=True):
     cause: OldDiskCause | UnsetType = UNSET
     expires_at_ms: int | UnsetType = UNSET
     detached: dict[str, DiskSpec] | UnsetType = UNSET
+    storage_replaced: bool | UnsetType = UNSET
 
 
 class OldDiskRecord(Value, frozen=True):

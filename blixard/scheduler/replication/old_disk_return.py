@@ -243,6 +243,8 @@ def return_advice(
     best = best_point(point for point in points if point.kind is not PointKind.DISKS)
     if best is None or best.kind is not PointKind.OLD_DISK:
         return ""
+    if (origin := state.old_disks[best.id].origin) and origin.storage_replaced:
+        return ""  # The files have probably left with the former drive.
     if any(_data_risks(state, vm, state.old_disks[best.id], disk_loss)):
         return ""
     pools = disk_pools(state, state.old_disks[best.id])

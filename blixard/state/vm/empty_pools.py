@@ -6,6 +6,8 @@ that they find after all.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -71,6 +73,8 @@ def accept(
     for disk in affected_disks(state, pool, body.node):
         state = _with_loss(state, disk)
     state = without_lost_replicas(state, pool, is_kept, "name")
+    if command.level >= RELEASE_0_20_LEVEL:
+        state = _with_old_disks_in_doubt(state, body.name, is_kept)
     pools = state.pools.insert(body.name, with_reports_of(pool, is_kept))
     return replace(state, pools=pools), body.name
 
@@ -82,6 +86,18 @@ def audit_fields(
     pool = before.pools.get(body.name)
     lost = len(affected_disks(before, pool, body.node)) if pool else 0
     return ("accepted_empty", *([f"node={body.node}"] if body.node else []), f"lost_disks={lost}")
+
+
+def _with_old_disks_in_doubt(
+    state: ClusterState, pool: str, is_kept: Callable[[str], bool]
+) -> ClusterState:
+    """The records stay, because the former storage may return with their files."""
+    old_disks = state.old_disks
+    for disk in state.old_disks.values():
+        if disk.origin and pool in disk.origin.pools.values() and not is_kept(disk.node):
+            origin = replace(disk.origin, storage_replaced=True)
+            old_disks = old_disks.insert(disk.id, replace(disk, origin=origin))
+    return replace(state, old_disks=old_disks)
 
 
 def _blocker(state: ClusterState, pool: PoolRecord, node: str) -> str:

@@ -17,9 +17,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.virtual_time]
 FIRST_SEED = int(os.environ.get("BLIXARD_TEST_SEED", "1"))
 SEEDS = int(os.environ.get("BLIXARD_TEST_REMEDY_SEEDS", "2"))
 MISHAPS_PER_SEED = 5
+OLD_DISK_ON_A_REPLACED_DRIVE = 111
 
 
-@pytest.mark.parametrize("seed", range(FIRST_SEED, FIRST_SEED + SEEDS))
+@pytest.mark.parametrize(
+    "seed", sorted({*range(FIRST_SEED, FIRST_SEED + SEEDS), OLD_DISK_ON_A_REPLACED_DRIVE})
+)
 async def test_surviving_writes_are_in_use_or_listed(cluster: SimulatedCluster, seed: int) -> None:
     operator = Operator(cluster, seed)
     await operator.set_up()
