@@ -87,6 +87,7 @@ def test_values_that_yaml_converted_cause_a_warning_but_are_accepted(
 ) -> None:
     api.script("VmImageService/ApplyVmImage", reply(compared(seen=image())))
     api.script(APPLY, reply(applied(False, vm(), warnings=["user_data, line 3: a tab"])))
+    api.script("TokenService/WhoAmI", reply({"kind": "token"}))
     playbook = tmp_path / "book.yml"
     playbook.write_text(NUMBERS.replace("SHA", "ab" * 32))
     done = play(playbook, BLIXARD_ENDPOINT=api.endpoint)

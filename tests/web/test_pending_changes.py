@@ -22,7 +22,7 @@ def test_a_failed_change_is_shown_and_can_be_repeated(ui: Ui, cluster: WebCluste
     try:
         client.wait_vm("changed", [WaitCondition.RUNNING])
         client.volume("misplaced", wait_seconds=60)
-        (file,) = cluster.root.rglob(f"{volume.uuid}*")
+        (file,) = cluster.root.rglob(f"{volume.uuid}.qcow2")
         hidden = file.rename(cluster.root / "misplaced")
         page = ui.open("/edit-vm/changed")
         press(page, "Add volume")

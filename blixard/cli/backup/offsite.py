@@ -31,7 +31,8 @@ def _count_option(help_text: str) -> Any:
 @command(
     "vm backup offsite set",
     option_groups={
-        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly --lock-days"
+        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly --lock-days",
+        "Content options": "--store --cluster-state --allow-unencrypted",
     },
 )
 async def set_(

@@ -77,7 +77,7 @@ def test_a_failed_change_fails_each_run_until_it_is_applied(
 ) -> None:
     task("vm", name="a", state="started", **SMALL)
     uuid = task("volume", name="misplaced", size=1)["volume"]["uuid"]
-    (file,) = daemon.data_dir.rglob(f"{uuid}*")
+    (file,) = daemon.data_dir.rglob(f"{uuid}.qcow2")
     hidden = file.rename(daemon.root / "misplaced")
     attach = {"name": "a", "disks": [{"volume": "misplaced"}]}
     for _ in range(2):

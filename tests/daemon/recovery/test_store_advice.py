@@ -117,7 +117,8 @@ async def test_recovery_ejects_a_lost_image_after_a_slow_restore(
     await cluster.add_vm("desk", "--cdrom setup")
     await cluster.run("vm backup create desk")
     await save_state(cluster)
-    # With the former node name, the restore itself would leave the drive empty.
+    # The image is lost only after the restore, which would otherwise leave the drive empty.
+    monkeypatch.setattr("blixard.scheduler.backup.restores.is_image_available", lambda *_: True)
     cluster["node1"].settings["node.name"] = "spare"
     await restore_state_on_new_host(cluster)
     update_vm, may_install = AsyncClient.update_vm, asyncio.Event()

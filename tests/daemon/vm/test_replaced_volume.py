@@ -38,7 +38,7 @@ def test_backups_fail_until_the_file_is_renamed(site: Site) -> None:
     run_cli(host, "cluster recovery resume")
     assert "under another UUID" in run_cli(host, "vm backup create db", fails=True)
 
-    assert f"volume-{new_file.stem}" in run_cli(host, "vm adopt --list")
+    assert str(new_file) in run_cli(host, "unused list -o json")
     assert str(recorded_file) in run_cli(host, "vm stop db", fails=True)
     new_file.rename(recorded_file)
     run_cli(host, "vm start db")

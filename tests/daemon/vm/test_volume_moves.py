@@ -25,6 +25,7 @@ def copies(cluster: OperatedCluster, name: str) -> dict[str, Path]:
         node: path
         for node, host in cluster.hosts.items()
         for path in host.data_dir.glob(f"volumes/{uuid}.*")
+        if path.suffix != ".age"
     }
 
 

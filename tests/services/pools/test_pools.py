@@ -146,7 +146,7 @@ async def test_a_detached_volume_moves(node: InProcessNode) -> None:
     await node.call("VolumeService/ApplyVolume", request)
     await node.call("VolumeService/ApplyVolume", replace(request, pool="fast"))
     await node.until(lambda: node.state.volumes["data"].location.turn == 3)
-    (file,) = node.root.rglob(f"{node.state.volumes['data'].uuid}*")
+    (file,) = node.root.rglob(f"{node.state.volumes['data'].uuid}.qcow2")
     assert file.is_relative_to(node.root / "fast")
 
 

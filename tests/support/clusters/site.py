@@ -80,7 +80,8 @@ class Site:
             uuid = client.vm(name).uuid if kind == "vm" else client.volume(name).uuid
         pattern = f"vms/{uuid}/root.qcow2" if kind == "vm" else f"volumes/{uuid}*"
         roots = (daemon.data_dir, self.directory)
-        return next(path for root in roots for path in root.rglob(pattern))
+        paths = (path for root in roots for path in root.rglob(pattern))
+        return next(path for path in paths if path.suffix != ".age")
 
     def write(self, daemon: DaemonProcess, resource: str, seed: str) -> object:
         """Write to a disk as a guest would, and return the disk's content."""
