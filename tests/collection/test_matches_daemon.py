@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import tomllib
 from enum import StrEnum
@@ -116,8 +117,9 @@ def test_the_collection_never_imports_the_daemon() -> None:
     sources = list(COLLECTION.rglob("*.py"))
     assert len(sources) > 15
     for source in sources:
-        for line in source.read_text().splitlines():
-            assert not re.match(r"(import|from) blixard\b", line), source
+        for node in ast.walk(ast.parse(source.read_text())):
+            if isinstance(node, ast.Import | ast.ImportFrom):
+                assert not re.match(r"(import|from) blixard\b", ast.unparse(node)), source
 
 
 def test_every_module_has_an_action_plugin_and_a_short_name() -> None:

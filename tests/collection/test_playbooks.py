@@ -87,6 +87,7 @@ def test_both_transports_return_the_same_result_and_hide_secrets(
     # The reply echoes the secrets, as a faulty server could.
     leak = applied(False, vm(), actions=[f"update {SECRET}"])
     api.script(APPLY, reply(leak))
+    api.script("TokenService/WhoAmI", reply({"kind": "token"}))
     results = {}
     for transport in ("controller", "target"):
         kept = tmp_path / f"{transport}.json"

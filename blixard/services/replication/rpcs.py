@@ -16,7 +16,7 @@ RPCS = (
     Rpc(
         r.RecoverVmRequest,
         failover.recover_vm,
-        {**NAME, **NODE, **_OLD_DISK, "from_node": optional(VM_NAME)},
+        {**NAME, **NODE, **OWNER, **_OLD_DISK, "from_node": optional(VM_NAME)},
     ),
     Rpc(r.CheckVmDisksRequest, disk_checks.check_vm_disks, {**NAME, **_OLD_DISK}),
     Rpc(
