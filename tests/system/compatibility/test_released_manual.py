@@ -37,6 +37,13 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(1800)]
 COLLECTION = "ansible_collections/blixard/core"
 PLUGINS = (f"{COLLECTION}/plugins/modules", f"{COLLECTION}/plugins/lookup")
 NEEDS_A_BUCKET = "blixard_offsite_copy"
+REMOVED = (
+    "blixard_orphaned_disk",
+    "blixard_orphaned_disk_info",
+    "blixard_trash",
+    "blixard_trash_info",
+)
+"""Each has an upgrade step in the changelog."""
 
 
 def released_plugins() -> list[Path]:
@@ -44,7 +51,8 @@ def released_plugins() -> list[Path]:
     command = ["git", "ls-tree", "-r", "--name-only", LAST_RELEASE.commit, *PLUGINS]
     listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     paths = map(Path, listed.stdout.split())
-    return [path for path in paths if path.suffix == ".py" and path.stem != NEEDS_A_BUCKET]
+    omitted = {NEEDS_A_BUCKET, *REMOVED}
+    return [path for path in paths if path.suffix == ".py" and path.stem not in omitted]
 
 
 @pytest.fixture(scope="module")
