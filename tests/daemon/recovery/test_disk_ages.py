@@ -169,6 +169,7 @@ async def test_ordinary_changes_keep_no_replica(cluster: OperatedCluster) -> Non
 
     for pool in ("default", "fast"):
         await cluster.run(f"volume move web-data --pool {pool}")
+        await cluster.run("vm wait web --for disks_moved")
     await assert_replica_is_replaced()
     await cluster.run("vm migrate web --to node2")
     await assert_replica_is_replaced()
