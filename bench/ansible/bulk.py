@@ -116,7 +116,7 @@ class _Comparison:
             self._run_both_passes(side, task, empty)
             with Client(self._cluster.endpoint("n1")) as client:
                 self._check(side, {vm.spec.name for vm in client.list_vms()})
-            self._play({VMS: {"selector": LABELS, "purge": True, "vms": []}})
+            self._play({VMS: {"selector": LABELS, "purge": True, "delete_disks": True, "vms": []}})
         directory = self._root / f"peer{number}"
         peer = PlainLibvirt(directory, self._disk, self._prefix, memory_mib=MEMORY_MIB)
         with closing(peer):

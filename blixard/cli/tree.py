@@ -444,6 +444,7 @@ ROOT = Group(
             _IMAGE,
             _POOL,
             _VOLUME,
+            Command("space", "usage.space", "List the space that disks and snapshots use."),
             _UNUSED,
             _NETWORK,
             _SECURITY_GROUP,

@@ -176,6 +176,7 @@ class Client:
     vm_usage = _blocking(AsyncClient.vm_usage)
     node_usage = _blocking(AsyncClient.node_usage)
     list_usage = _blocking(AsyncClient.list_usage)
+    disk_space = _blocking(AsyncClient.disk_space)
     ha_status = _blocking(AsyncClient.ha_status)
     ha_plan = _blocking(AsyncClient.ha_plan)
     set_ha_armed = _blocking(AsyncClient.set_ha_armed)

@@ -44,7 +44,7 @@ from blixard.daemon.telemetry.gauges import (
     update_state_gauges,
     update_token_gauges,
 )
-from blixard.daemon.telemetry.usage import update_usage_metrics
+from blixard.daemon.telemetry.usage import update_disk_space_metrics, update_usage_metrics
 from blixard.daemon.vm.deletion_gate import make_gate, start_upkeep
 from blixard.daemon.vm.live_sources import open_source
 from blixard.daemon.vm.loops import VmLoops
@@ -514,6 +514,7 @@ class NodeRuntime:
         await update_host_gauges(metrics, node_ctx.images, node_ctx.cluster_ports.certificates)
         await update_ha_gauges(metrics, node.state, node_ctx.now_ms())
         await update_schedule_gauges(metrics, node.state, node_ctx.now_ms())
+        await update_disk_space_metrics(metrics.usage, node_ctx)
         await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
         metrics.state_checked_index.set(max((d.index for d in node.machine.digests), default=0))

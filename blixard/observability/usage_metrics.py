@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from prometheus_client import CollectorRegistry
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
+
+from blixard.model.requests import DiskSpace, DiskSpaceKind
 
 Reading = Mapping[str, float]
 """The fields of `blixard.hypervisor.contract.usage.UsageCounters` and the I/O limits, by name."""
@@ -37,10 +39,13 @@ _VM = {
     "disk_limit_operations_per_second": "A VM's disk IOPS limit, if it has one.",
     "network_limit_bytes_per_second": "A VM's rate limit per network interface, if it has one.",
 }
+_DISK = {"used_bytes": "Space of a volume or a root disk (no volume label), with its snapshots."}
+_SNAPSHOT = {"used_bytes": "Space that the deletion of a VM's snapshot would free."}
+_REPLICA = {"used_bytes": "Space of the replica of another node's VM."}
 
 
 class UsageMetrics:
-    """The usage metrics within `Metrics`. A VM has series only while it runs on this node."""
+    """The usage metrics within `Metrics`. A VM has load series only while it runs here."""
 
     def __init__(self, registry: CollectorRegistry, node: str) -> None:
         self._node = node
@@ -48,6 +53,12 @@ class UsageMetrics:
         self._vms = _ReadingCollector("blixard_vm", _VM, ("node", "vm", "tenant"))
         registry.register(self._host)
         registry.register(self._vms)
+        labels = ("node", "vm", "tenant", "pool")
+        self._disks = _ReadingCollector("blixard_disk", _DISK, (*labels, "volume"))
+        self._snapshots = _ReadingCollector("blixard_snapshot", _SNAPSHOT, (*labels, "snapshot"))
+        self._replicas = _ReadingCollector("blixard_replica", _REPLICA, labels)
+        for collector in (self._disks, self._snapshots, self._replicas):
+            registry.register(collector)
 
     def set(self, host: Reading | None, vms: Mapping[tuple[str, str], Reading]) -> None:
         """Replace all readings.
@@ -56,6 +67,22 @@ class UsageMetrics:
         """
         self._host.readings = {} if host is None else {(self._node,): host}
         self._vms.readings = {(self._node, *labels): reading for labels, reading in vms.items()}
+
+    def set_disk_space(self, entries: Iterable[DiskSpace]) -> None:
+        """Replace the space of this node's disks, snapshots and replicas, also of stopped VMs."""
+        disks: dict[tuple[str, ...], Reading] = {}
+        snapshots, replicas = disks.copy(), disks.copy()
+        for entry in entries:
+            labels = (self._node, entry.vm, entry.tenant, entry.pool)
+            reading = {"used_bytes": entry.used_bytes} if entry.measured_at_ms else {}
+            if entry.kind is DiskSpaceKind.REPLICA:
+                replicas[labels] = reading
+            elif entry.kind is DiskSpaceKind.SNAPSHOT:
+                snapshots[*labels, entry.name] = reading
+            else:
+                disks[*labels, entry.name] = reading
+        self._disks.readings, self._snapshots.readings = disks, snapshots
+        self._replicas.readings = replicas
 
 
 class _ReadingCollector(Collector):

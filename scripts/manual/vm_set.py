@@ -12,6 +12,36 @@ FIRST_VERSION = (0, 9, 0)
 _SET_OPTIONS = ("wait", "wait_timeout")
 """The options that blixard_vms takes once for all VMs."""
 _NOT_PER_VM = ("new_name", "new_tenant", "backups_from", *_SET_OPTIONS)
+_ENTRY_OPTIONS = {
+    "former_name": {
+        "description": [
+            "If only a VM with this name exists, rename that VM to O(vms[].name). If neither VM "
+            "exists, the VM is created.",
+            "The entry fails if both VMs exist, unless the rename is done and the former name now "
+            "belongs to a VM of another set or tenant.",
+        ],
+        "type": "str",
+        "version_added": "0.20.0",
+    },
+    "former_tenant": {
+        "description": [
+            "If the VM belongs to this tenant, transfer it to O(vms[].tenant) as "
+            "O(blixard.core.blixard_vm#module:new_tenant) does, and move it into this set.",
+            "The caller must be authorized for both tenants until the VM has been transferred.",
+        ],
+        "type": "str",
+        "version_added": "0.20.0",
+    },
+    "former_selector": {
+        "description": [
+            "The O(selector) of the VM's former set. If the VM has all of these labels, the labels "
+            "of this set replace them.",
+        ],
+        "type": "dict",
+        "version_added": "0.20.0",
+    },
+}
+"""The options that only an entry of the list has."""
 
 
 def fragment() -> str:
@@ -22,7 +52,10 @@ def fragment() -> str:
     }
     # Both lists share the same objects, so the YAML contains each text once.
     defaults = {name: option for name, option in per_vm.items() if name != "name"}
-    options = {"vms": {"suboptions": per_vm}, "defaults": {"suboptions": defaults}}
+    options = {
+        "vms": {"suboptions": per_vm | _ENTRY_OPTIONS},
+        "defaults": {"suboptions": defaults},
+    }
     summary = "The options that blixard_vms takes for each VM."
     return collection.fragment_source("modules/blixard_vm.py", summary, options)
 

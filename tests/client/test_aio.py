@@ -210,6 +210,7 @@ NODE_ONLY_METHODS = {
     "UsageService/GetLocalUsage",
     "UsageService/ListLocalUsage",
     "UsageService/GetRecentUsage",
+    "UsageService/MeasureLocalDisks",
     "PoolService/CheckPoolPath",
     "PoolService/CheckCephPool",
     "MemberService/ReadState",

@@ -161,7 +161,7 @@ WITHOUT_A_MODULE = {
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
         "GetPowerProgress "
         "GetLocalUsage ListLocalUsage ProbeMigration GetNodeObservations CheckPoolPath "
-        "CheckCephPool GetRecentUsage"
+        "CheckCephPool GetRecentUsage MeasureLocalDisks"
     ),
     "meant for interactive use": (
         "OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "

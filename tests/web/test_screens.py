@@ -82,7 +82,14 @@ def test_tenant_sees_only_its_own_resources(ui: Ui) -> None:
     others = [name for name in sample_data.VM_NAMES if not name.startswith(sample_data.TENANT)]
     offered = offered_routes(page)
     assert "/audit" not in offered
-    for route in (*offered, "/hosts/n2", "/hosts/n2/vms", "/hosts/n2/images", "/backups/schedules"):
+    for route in (
+        *offered,
+        "/hosts/n2",
+        "/hosts/n2/vms",
+        "/hosts/n2/disks",
+        "/hosts/n2/images",
+        "/backups/schedules",
+    ):
         navigate(page, route)
         text = page.get_by_role("main").inner_text()
         assert [name for name in others if name in text] == [], route

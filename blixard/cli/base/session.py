@@ -66,6 +66,11 @@ class Session:
         """Print a line about a risk or a partial result to standard error, even with --quiet."""
         sys.stderr.write(f"{line}\n")
 
+    @property
+    def shows_tables(self) -> bool:
+        """Whether a list is printed as a table, and not as names, JSON or YAML."""
+        return self.is_text_output and not self.settings.quiet
+
     def show(self, value: object, text: Callable[[], str]) -> None:
         """Print `value` as JSON or YAML, or print the result of `text`."""
         sys.stdout.write(text() if self.is_text_output else dump(value, self.settings.output))

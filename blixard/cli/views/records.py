@@ -10,6 +10,7 @@ from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.views import ha as ha_views
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew
+from blixard.cli.views.space import space_rows, used_by_vm
 from blixard.model import ha, io_limits, quiesce
 from blixard.model.backup_coverage import BackupCoverage
 from blixard.model.cluster import Member, MemberState, Token
@@ -18,6 +19,7 @@ from blixard.model.image import Image, ImageStreaming
 from blixard.model.placement import GROUPS, PlacementSpec
 from blixard.model.requests import (
     BrowserSession,
+    DiskSpace,
     GetClusterStatusReply,
     HealthCheckReply,
     ImageTransfer,
@@ -36,8 +38,9 @@ _SETTINGS_WITH_OWN_ROW = {
 }
 
 
-def vm_table(vms: Sequence[Vm]) -> str:
-    """Format VMs as a table."""
+def vm_table(vms: Sequence[Vm], disks: Sequence[DiskSpace] = ()) -> str:
+    """Format VMs as a table, with the space that their `disks` use."""
+    used = used_by_vm(disks)
     headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
     any_replicated = any(vm.status.protection for vm in vms)
     any_backups = any(
@@ -46,6 +49,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
     return tenant_table(
         (
             *headers,
+            *(["DISK USED"] if used else []),
             *(["COPY"] if any_replicated else []),
             *(["LAST BACKUP"] if any_backups else []),
         ),
@@ -58,6 +62,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
                 format_mib(vm.spec.memory_mib),
                 vm.image or vm.spec.image,
                 next(iter(vm.status.addresses), ""),
+                *([used.get(vm.spec.name, "")] if used else []),
                 *([replication_views.format_summary(vm)] if any_replicated else []),
                 *([_backup_summary(vm.status.backup)] if any_backups else []),
             )
@@ -67,7 +72,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
     )
 
 
-def vm_details(vm: Vm, *, exists: bool = True) -> str:
+def vm_details(vm: Vm, *, exists: bool = True, space: Sequence[DiskSpace] = ()) -> str:
     """Format all details of a VM. If `exists` is false, the VM is the result of a dry run."""
     spec, status = vm.spec, vm.status
     inherits_streaming = spec.image_streaming is ImageStreaming.INHERIT
@@ -88,6 +93,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("memory", _format_memory(vm)),
             ("disk", format_mib(spec.disk_mib) if spec.disk_mib else ""),
             ("volumes", ", ".join(map(format_volume, spec.disks))),
+            *space_rows(space),
             ("cdrom", spec.cdrom),
             ("image", vm.image or spec.image),
             ("image sha256", vm.image_sha256),

@@ -14,6 +14,8 @@ from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping
 from blixard.cli.views.records import vm_details, vm_table
+from blixard.cli.views.space import DISKS, entries_or_nothing
+from blixard.model.requests import DiskSpace
 from blixard.model.vm import Vm
 
 Name = Annotated[
@@ -44,7 +46,11 @@ async def list_(
     vms = await session.client.list_vms(node=node, labels=mapping(label, "--label"), tenant=tenant)
     if no_backup_schedule:
         vms = tuple(filter(_lacks_backup_schedule, vms))
-    session.show_list(vms, [vm.spec.name for vm in vms], lambda: vm_table(vms))
+    disks: tuple[DiskSpace, ...] = ()
+    if vms and session.shows_tables:
+        call = session.client.disk_space(kinds=DISKS, node=node, tenant=tenant)
+        disks = await entries_or_nothing(call)
+    session.show_list(vms, [vm.spec.name for vm in vms], lambda: vm_table(vms, disks))
 
 
 @command("vm show")
@@ -57,7 +63,10 @@ async def show(session: Session, name: Name) -> None:
     """
     session.vm = name
     vm = await session.client.vm(name)
-    session.show(vm, lambda: vm_details(vm))
+    space: tuple[DiskSpace, ...] = ()
+    if session.is_text_output:
+        space = await entries_or_nothing(session.client.disk_space(vm_names=[vm.spec.name]))
+    session.show(vm, lambda: vm_details(vm, space=space))
 
 
 def _lacks_backup_schedule(vm: Vm) -> bool:

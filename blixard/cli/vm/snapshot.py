@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import typer
+from msgspec.structs import asdict
 
-from blixard.cli.base.completion import snapshot_names
-from blixard.cli.base.options import command
+from blixard.cli.base.completion import snapshot_names, vm_names
+from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import table
+from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.wait import Timeout, Wait, effective_timeout
 from blixard.cli.views.records import format_time, vm_line
+from blixard.cli.views.space import entries_or_nothing, format_used
 from blixard.cli.vm.query import Name
+from blixard.model.errors import invalid
+from blixard.model.requests import DiskSpace, DiskSpaceKind
 from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import Power, VmSnapshot
@@ -34,6 +38,12 @@ class PowerAfter(StrEnum):
     AS_IT_WAS = "as-it-was"
     RUNNING = "running"
     STOPPED = "stopped"
+
+
+class _Listed(NamedTuple):
+    vm: str
+    tenant: str
+    snapshot: VmSnapshot
 
 
 @command("vm snapshot create")
@@ -73,21 +83,52 @@ async def create(
 
 
 @command("vm snapshot list", watchable=True)
-async def list_(session: Session, name: Name) -> None:
-    """List a VM's snapshots, oldest first.
+async def list_(
+    session: Session,
+    name: Annotated[
+        str,
+        typer.Argument(
+            metavar="[NAME]", help="Name of the VM. Default: all VMs.", autocompletion=vm_names
+        ),
+    ] = "",
+    *,
+    node: Annotated[str, typer.Option(metavar="NODE", help="Filter by node.")] = "",
+    tenant: TenantFilter = "",
+) -> None:
+    """List the snapshots of one VM or of all VMs, oldest first.
+
+    USED is the space that the deletion of the snapshot would free.
 
     Examples:
         blixard vm snapshot list web1
+        blixard vm snapshot list --node node2
     """
-    session.vm = name
-    reply = await session.client.snapshots(name)
-    if reply.reverting_to:
-        session.print_note(f"{name} is being reverted to {reply.reverting_to}")
-    session.show_list(
-        reply.snapshots,
-        [snapshot.name for snapshot in reply.snapshots],
-        lambda: snapshot_table(reply.snapshots),
-    )
+    values: Sequence[object]
+    if name:
+        if node or tenant:
+            raise invalid("name", "cannot be combined with --node or --tenant")
+        session.vm = name
+        reply = await session.client.snapshots(name)
+        if reply.reverting_to:
+            session.print_note(f"{name} is being reverted to {reply.reverting_to}")
+        found = [_Listed(name, "", snapshot) for snapshot in reply.snapshots]
+        values, labels = reply.snapshots, [snapshot.name for snapshot in reply.snapshots]
+    else:
+        vms = await session.client.list_vms(node=node, tenant=tenant)
+        found = [_Listed(vm.spec.name, vm.tenant, each) for vm in vms for each in vm.snapshots]
+        found.sort(key=lambda listed: listed.snapshot.created_at_ms)
+        values = [{"vm": vm, "tenant": owner, **asdict(each)} for vm, owner, each in found]
+        labels = [f"{listed.vm} {listed.snapshot.name}" for listed in found]
+    space: tuple[DiskSpace, ...] = ()
+    if found and session.shows_tables:
+        call = session.client.disk_space(
+            kinds=[DiskSpaceKind.SNAPSHOT],
+            vm_names=[name] if name else (),
+            node=node,
+            tenant=tenant,
+        )
+        space = await entries_or_nothing(call)
+    session.show_list(values, labels, lambda: _table(found, space, with_vms=not name))
 
 
 @command("vm snapshot delete", prompt="Delete snapshot {snapshot} of {name}")
@@ -172,22 +213,25 @@ async def revert(
     session.show_result(vm, f"{name} is {done}; {vm_line(vm)}" if wait else f"{name} is {done}")
 
 
-def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
-    """Format snapshots as a table."""
-    headers = ("NAME", "STATE", "VM", "DISK", "CREATED", "DESCRIPTION")
-    return table(
-        headers,
+def _table(found: Sequence[_Listed], space: Iterable[DiskSpace], *, with_vms: bool) -> str:
+    used = {(entry.vm, entry.name): format_used(entry) for entry in space}
+    headers = ("NAME", "STATE", "CONTENT", "DISK", "USED", "CREATED", "DESCRIPTION")
+    return tenant_table(
+        ("VM", *headers) if with_vms else headers,
         (
             (
+                *([vm] if with_vms else []),
                 snapshot.name,
                 snapshot.state.value,
                 _content(snapshot),
                 format_mib(snapshot.disk_mib) if snapshot.disk_mib else "",
+                used.get((vm, snapshot.name), ""),
                 format_time(snapshot.created_at_ms),
                 snapshot.message or snapshot.description,
             )
-            for snapshot in snapshots
+            for vm, _, snapshot in found
         ),
+        (listed.tenant for listed in found),
     )
 
 

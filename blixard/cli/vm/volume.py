@@ -15,7 +15,9 @@ from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.base.values import seconds, size_mib
 from blixard.cli.base.wait import Wait, effective_timeout
 from blixard.cli.views.records import format_time
+from blixard.cli.views.space import entries_or_nothing, format_used
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.requests import DiskSpace, DiskSpaceKind
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.volume import Volume, VolumeState
 
@@ -105,7 +107,13 @@ async def list_(
     """
     volumes = await session.client.volumes(node=node, vm=vm, tenant=tenant)
     names = [volume.name for volume in volumes]
-    session.show_list(volumes, names, lambda: _table(volumes))
+    space: tuple[DiskSpace, ...] = ()
+    if volumes and session.shows_tables:
+        call = session.client.disk_space(
+            kinds=[DiskSpaceKind.VOLUME], vm_names=[vm] if vm else (), node=node, tenant=tenant
+        )
+        space = await entries_or_nothing(call)
+    session.show_list(volumes, names, lambda: _table(volumes, space))
 
 
 @command("volume show")
@@ -116,7 +124,10 @@ async def show(session: Session, name: Name) -> None:
         blixard volume show data
     """
     volume = await session.client.volume(name)
-    session.show(volume, lambda: _details(volume))
+    space: tuple[DiskSpace, ...] = ()
+    if session.is_text_output:
+        space = await entries_or_nothing(session.client.disk_space(volume=volume.name))
+    session.show(volume, lambda: _details(volume, format_used(*space)))
 
 
 @command("volume resize")
@@ -243,9 +254,13 @@ def _format_status(volume: Volume) -> str:
     return f"{volume.name} is {volume.state.value} on {volume.node}, {format_mib(volume.size_mib)}"
 
 
-def _table(volumes: tuple[Volume, ...]) -> str:
-    headers = ["NAME", "STATE", "NODE", "SIZE", "VM"]
-    rows = [[v.name, v.state.value, v.node, format_mib(v.size_mib), v.attached_to] for v in volumes]
+def _table(volumes: tuple[Volume, ...], space: tuple[DiskSpace, ...]) -> str:
+    headers = ["NAME", "STATE", "NODE", "SIZE", "USED", "VM"]
+    used = {entry.name: format_used(entry) for entry in space}
+    rows = [
+        [v.name, v.state.value, v.node, format_mib(v.size_mib), used.get(v.name, ""), v.attached_to]
+        for v in volumes
+    ]
     if any(volume.current_pool for volume in volumes):
         headers.append("POOL")
         for row, volume in zip(rows, volumes, strict=True):
@@ -253,7 +268,7 @@ def _table(volumes: tuple[Volume, ...]) -> str:
     return tenant_table(headers, rows, (volume.tenant for volume in volumes))
 
 
-def _details(volume: Volume) -> str:
+def _details(volume: Volume, used: str = "") -> str:
     grown = volume.seen_mib == volume.size_mib
     return pairs(
         (
@@ -265,6 +280,7 @@ def _details(volume: Volume) -> str:
             ("pool", volume.current_pool),
             ("size", format_mib(volume.size_mib)),
             ("size so far", "" if grown else format_mib(volume.seen_mib)),
+            ("space used", used),
             ("attached to", volume.attached_to),
             ("deletion protection", "yes" if volume.deletion_protection else ""),
             ("uuid", volume.uuid),

@@ -50,3 +50,29 @@ class UsageCalls(Calls):
             hosts_only=hosts_only,
         )
         return await self._unary(request, r.ListUsageReply)
+
+    async def disk_space(
+        self,
+        *,
+        kinds: Sequence[r.DiskSpaceKind] = (),
+        vm_names: Sequence[str] = (),
+        volume: str = "",
+        node: str = "",
+        pool: str = "",
+        tenant: str = "",
+        limit: int = 0,
+    ) -> r.ListDiskSpaceReply:
+        """Return the space of the disks, snapshots and replicas that match every filter.
+
+        :param limit: the largest number of entries to return, largest first; 0 returns all.
+        """
+        request = r.ListDiskSpaceRequest(
+            kinds=tuple(kinds),
+            vm_names=tuple(vm_names),
+            volume=volume,
+            node=node,
+            pool=pool,
+            tenant=tenant,
+            limit=limit,
+        )
+        return await self._unary(request, r.ListDiskSpaceReply)

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from msgspec.structs import asdict
 
+from blixard.aiokit.pacing import compute
+from blixard.model.requests import ListDiskSpaceRequest
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
 from blixard.observability.usage_metrics import UsageMetrics
+from blixard.services.base.node_context import NodeContext
+from blixard.services.usage.disk_space import measure
+from blixard.services.usage.gathering import Gatherer
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.space_users import select
 from blixard.usage.history import HOST
 from blixard.usage.recorder import UsageRecorder
 
@@ -31,6 +37,13 @@ async def update_usage_metrics(
             if (vm := state.vms.get(uuid)) is not None and vm.node == local_node
         },
     )
+
+
+async def update_disk_space_metrics(metrics: UsageMetrics, node_ctx: NodeContext) -> None:
+    """Set the space of this node's disks, snapshots and replicas."""
+    users = await compute(select, node_ctx.state, ListDiskSpaceRequest(node=node_ctx.node))
+    entries, _ = await measure(node_ctx, users, Gatherer())
+    metrics.set_disk_space(entries)
 
 
 def _io_limits(spec: VmSpec) -> dict[str, int]:

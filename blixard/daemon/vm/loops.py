@@ -43,6 +43,7 @@ from blixard.reconcile.live_copy.source import SourceFactory
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.pools.access import PoolAccess
+from blixard.reconcile.pools.space_meter import SpaceMeter
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.recovery.catch_up_loop import CatchUpLoop
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
@@ -256,6 +257,7 @@ class VmLoops:
             pending_changes=ports.pending_changes,
             strays=self._strays,
             pools=pools,
+            space_meter=SpaceMeter(pools, ports.now_ms, on_failure=on_failure),
             descriptions=ports.descriptions,
             captures=ports.captures,
             find_lost_disks=self._vms.find_lost_disks,
@@ -344,6 +346,7 @@ class VmLoops:
                 self._pools,
                 self._volumes,
                 self._disk_space,
+                self.guest_ports.space_meter,
                 self._nat,
                 self._networks,
                 self._security_groups,

@@ -7,7 +7,7 @@ Callers get paths from `blixard.hypervisor.host.layout`, and never open them. Ev
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple, Protocol
 
@@ -36,6 +36,13 @@ class ListedDisk(NamedTuple):
     path: str
     uuid: str
     is_volume: bool
+
+
+class Measurement(NamedTuple):
+    """A disk's `used_bytes`. `modified_ns` is the time of its last write; None if unknown."""
+
+    used_bytes: int
+    modified_ns: int | None = None
 
 
 class StorageDriver(Protocol):
@@ -95,6 +102,18 @@ class StorageDriver(Protocol):
 
     async def used_bytes(self, path: str) -> int:
         """Return the space that a disk and its snapshots take up; 0 for a missing disk."""
+
+    async def measure(self, paths: Sequence[str], run: BlockingRunner) -> dict[str, Measurement]:
+        """Measure disks, which guests may be using. A disk that cannot be measured is omitted.
+
+        The directory of a replica counts as one disk.
+        """
+
+    async def measure_snapshots(self, path: str, run: BlockingRunner) -> dict[str, int]:
+        """Return the bytes that only one snapshot uses, by name. A guest may be using the disk.
+
+        The work grows with the disk's size and with the number of its snapshots.
+        """
 
     async def create_volume(self, path: str, size_bytes: int) -> None:
         """Create an empty disk without a base image. An existing disk is left unchanged."""

@@ -20,13 +20,14 @@ from blixard.fileio.qcow2 import HEADER_READ_BYTES, parse_header
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 
-_ENTRY = struct.Struct(">12xHH20xI")  # the lengths of the ID, of the name and of the extra data
+_ENTRY = struct.Struct(">QIHH20xI")  # the L1 table; the lengths of the ID, name and extra data
 
 
 class _Entry(NamedTuple):
     id_offset: int
     id: bytes
     name: bytes
+    l1_table: tuple[int, int]
 
 
 def release_id(path: Path, name: str) -> None:
@@ -50,6 +51,11 @@ def list_names(path: Path) -> list[str]:
     """Return the names of a file's internal snapshots. This call blocks."""
     with file_errors(f"reading {path}"), path.open("rb") as file:
         return [entry.name.decode(errors="replace") for entry in _entries(path, file.fileno())]
+
+
+def list_l1_tables(path: Path, fd: int) -> list[tuple[str, tuple[int, int]]]:
+    """Return each snapshot's name, and the offset and entries of its L1 table. This call blocks."""
+    return [(entry.name.decode(errors="replace"), entry.l1_table) for entry in _entries(path, fd)]
 
 
 def _entries(path: Path, fd: int) -> list[_Entry]:
@@ -79,8 +85,9 @@ def _read_table(fd: int) -> Iterator[_Entry]:
     header = parse_header(os.pread(fd, HEADER_READ_BYTES, 0))
     offset = header.snapshots_offset
     for _ in range(header.snapshots):
-        id_bytes, name_bytes, extra_bytes = _ENTRY.unpack(os.pread(fd, _ENTRY.size, offset))
+        fields = _ENTRY.unpack(os.pread(fd, _ENTRY.size, offset))
+        id_bytes, name_bytes, extra_bytes = fields[2:]
         id_offset = offset + _ENTRY.size + extra_bytes
         text = os.pread(fd, id_bytes + name_bytes, id_offset)
-        yield _Entry(id_offset, text[:id_bytes], text[id_bytes:])
+        yield _Entry(id_offset, text[:id_bytes], text[id_bytes:], fields[:2])
         offset = (id_offset + id_bytes + name_bytes + 7) // 8 * 8

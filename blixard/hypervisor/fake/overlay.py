@@ -22,6 +22,9 @@ class PlaceholderDriver(DirectoryDriver):
         line: str = await run(partial(_first_line, Path(path)))
         return int(line.split()[3]), line.partition(" bytes on ")[2]
 
+    async def measure_snapshots(self, path: str, run: BlockingRunner) -> dict[str, int]:
+        return {}  # The fake backend stores snapshots outside the disks.
+
 
 async def make_placeholder(overlay: Overlay) -> bool:
     if await asyncio.to_thread(is_placeholder, overlay):

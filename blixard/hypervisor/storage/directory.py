@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Collection
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Collection, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -12,11 +12,12 @@ from blixard.fileio.qcow2 import Qcow2Header
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.checkpoints import DiskReader, DiskWriter
 from blixard.hypervisor.contract.domain import Overlay
-from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk
-from blixard.hypervisor.disks import bitmap_files, changes, nbd, qemu_nbd, volume_files
+from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk, Measurement
+from blixard.hypervisor.disks import bitmap_files, changes, disk_files, nbd, qemu_nbd, volume_files
 from blixard.hypervisor.disks.clone import allocated_bytes
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.snapshot_ids import release_id
+from blixard.hypervisor.disks.snapshot_space import exclusive_bytes
 from blixard.hypervisor.host import capture_markers, description_files, locks, pools
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
@@ -80,6 +81,14 @@ class DirectoryDriver:
                 return await in_thread(partial(allocated_bytes, Path(path)))
             except FileNotFoundError:
                 return 0
+
+    async def measure(self, paths: Sequence[str], run: BlockingRunner) -> dict[str, Measurement]:
+        measured: dict[str, Measurement] = await run(partial(_measure, paths))
+        return measured
+
+    async def measure_snapshots(self, path: str, run: BlockingRunner) -> dict[str, int]:
+        sizes: dict[str, int] = await run(partial(exclusive_bytes, Path(path)))
+        return sizes
 
     async def create_volume(self, path: str, size_bytes: int) -> None:
         await volume_files.create_volume(Path(path), size_bytes)
@@ -164,6 +173,15 @@ def _list_disks(layout: Layout) -> list[ListedDisk]:
         *(ListedDisk(str(layout.volume(uuid)), uuid, is_volume=True) for uuid in volumes),
     ]
     return [disk for disk in disks if UUID.fullmatch(disk.uuid) and Path(disk.path).exists()]
+
+
+def _measure(paths: Sequence[str]) -> dict[str, Measurement]:
+    measured = {}
+    for path in paths:
+        with suppress(OSError):
+            file = Path(path)
+            measured[path] = Measurement(disk_files.used_bytes(file), file.stat().st_mtime_ns)
+    return measured
 
 
 def _is_written(path: Path) -> bool:

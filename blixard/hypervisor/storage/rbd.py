@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, suppress
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from blixard.hypervisor.ceph.connection import CephConnection
 from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, LentConnection
 from blixard.hypervisor.contract.domain import Overlay
-from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk
+from blixard.hypervisor.contract.storage import BlockingRunner, DiskClient, ListedDisk, Measurement
 from blixard.hypervisor.disks import extents, flatten
 from blixard.hypervisor.disks.checkpoint_names import check_range
 from blixard.hypervisor.disks.nbd import NbdClient
@@ -160,7 +160,18 @@ class RbdDriver:
         return await self.size(path), ""  # The parent of a clone is in the pool.
 
     async def used_bytes(self, path: str) -> int:
-        return await self.image(path).used_bytes()
+        return await self.image(path).used_bytes() or 0
+
+    async def measure(self, paths: Sequence[str], run: BlockingRunner) -> dict[str, Measurement]:
+        measured = {}
+        for path in paths:  # one program at a time, because nothing waits for the result
+            with suppress(BlixardError):
+                if (used_bytes := await self.image(path).used_bytes()) is not None:
+                    measured[path] = Measurement(used_bytes)
+        return measured
+
+    async def measure_snapshots(self, path: str, run: BlockingRunner) -> dict[str, int]:
+        return await self.image(path).exclusive_bytes()
 
     async def create_volume(self, path: str, size_bytes: int) -> None:
         if await self.image(path).create(size_bytes):

@@ -7,6 +7,7 @@ import os
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any
 
 import structlog
@@ -18,7 +19,7 @@ from blixard.hypervisor.ceph.secure_mode import configuration_text
 from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import qemu_nbd
 from blixard.hypervisor.disks.checkpoint_names import chain_of
-from blixard.hypervisor.disks.extents import total_bytes
+from blixard.hypervisor.disks.extents import intersect, total_bytes
 from blixard.hypervisor.disks.nbd import NbdClient
 from blixard.hypervisor.disks.qemu_img import BlockNode
 from blixard.hypervisor.host import rbd_names
@@ -72,10 +73,34 @@ class RbdImage:
         info: dict[str, Any] | None = await self._query("info", self._spec(snapshot))
         return info
 
-    async def used_bytes(self) -> int:
-        """Return the space of the image and its snapshots, without that of its parent."""
+    async def used_bytes(self) -> int | None:
+        """Return the space of the image and its snapshots, without its parent; None if missing."""
         usage = await self._query("du", self._spec())
-        return 0 if usage is None else sum(image["used_size"] for image in usage["images"])
+        return None if usage is None else sum(image["used_size"] for image in usage["images"])
+
+    async def exclusive_bytes(self) -> dict[str, int]:
+        """Return the space of the objects that only one snapshot has, by the snapshot's name.
+
+        Those were written after the previous snapshot, and changed again before the next one.
+        ``rbd du`` would also count the objects that the image still uses.
+        """
+        names = await self.snapshots()
+        steps = []
+        for since, snapshot in pairwise(("", *names, "")) if names else ():
+            options = ("--whole-object", *([f"--from-snap={since}"] if since else []))
+            entries = await self._query("diff", *options, self._spec(snapshot), is_long=True)
+            if entries is None:
+                raise self.missing_error()
+            steps.append(entries)
+        return {
+            name: total_bytes(
+                intersect(
+                    (Extent(e["offset"], e["length"]) for e in before if e["exists"] == "true"),
+                    (Extent(e["offset"], e["length"]) for e in after),
+                )
+            )
+            for name, (before, after) in zip(names, pairwise(steps), strict=True)
+        }
 
     async def create(self, size_bytes: int) -> bool:
         """Create an empty image. Return False if the image exists."""

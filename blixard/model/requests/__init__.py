@@ -16,6 +16,7 @@ from blixard.model.requests.bmc import *
 from blixard.model.requests.cluster import *
 from blixard.model.requests.deleted_vm import *
 from blixard.model.requests.device import *
+from blixard.model.requests.disk_space import *
 from blixard.model.requests.guest import *
 from blixard.model.requests.ha import *
 from blixard.model.requests.image import *

@@ -22,6 +22,7 @@ from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.pending_changes import PendingChanges
 from blixard.reconcile.pools.access import PoolAccess
+from blixard.reconcile.pools.space_meter import SpaceMeter
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.security.issuing import Issuer
 from blixard.security.node_identity import NodeIdentity
@@ -130,6 +131,7 @@ class GuestPorts:
     pending_changes: PendingChanges
     strays: StrayLoop
     pools: PoolAccess
+    space_meter: SpaceMeter
     descriptions: Descriptions
     captures: CaptureMarkers
     find_lost_disks: Callable[[str], Awaitable[None]]

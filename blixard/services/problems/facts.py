@@ -8,7 +8,7 @@ from datetime import tzinfo
 from functools import cached_property
 
 from blixard.model.cluster import Member
-from blixard.model.requests import NodeObservations
+from blixard.model.requests import DiskSpace, NodeObservations
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 from blixard.state.scope import ScopedState
@@ -29,6 +29,7 @@ class Facts:
     :param observations: the newest observations of each node that has reported any.
     :param catalog: the ``NAME:VERSION`` of each entry in the image catalogue of `node`.
     :param time_zones: the time zones of the backup schedules, by name.
+    :param disk_space: the disks and replicas in storage that is nearly full, largest first.
     """
 
     state: ClusterState
@@ -42,6 +43,7 @@ class Facts:
     observations: Mapping[str, NodeObservations] = field(default_factory=dict)
     catalog: frozenset[str] = frozenset()
     time_zones: Mapping[str, tzinfo] = field(default_factory=dict)
+    disk_space: tuple[DiskSpace, ...] = ()
 
     @property
     def tenants(self) -> frozenset[str] | None:

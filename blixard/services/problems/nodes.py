@@ -11,7 +11,7 @@ from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_bytes
 from blixard.services.problems.facts import Facts
-from blixard.services.problems.storage import describe_low_space
+from blixard.services.problems.storage import describe_largest, describe_low_space
 from blixard.services.problems.text import join_names
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import active_batch, is_cleanly_drained, node_state
@@ -162,12 +162,13 @@ def low_disks(facts: Facts) -> Iterator[Problem]:
             if (free := describe_low_space(*size))
         ]
         if details and name in facts.state.nodes:
+            users = (entry for entry in facts.disk_space if entry.node == name and not entry.pool)
             yield _problem(
                 name,
                 ProblemKind.NODE_DISK_LOW,
                 Severity.WARNING,
                 summary=f"the disk of node {name} is nearly full",
-                detail="; ".join(details),
+                detail="; ".join(details) + describe_largest(users),
                 remedy="enlarge the file system, or look for data that you no longer need in "
                 f"'blixard unused list --node {name}'. Otherwise migrate some of the VMs in "
                 f"'blixard vm list --node {name}'. See docs/operations/full-disk.md",

@@ -31,7 +31,9 @@ from blixard.services.cluster.service import leader_name
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.observations import Observer
 from blixard.services.problems.rules import find_problems, truncate
+from blixard.services.problems.storage import users_of_low_space
 from blixard.services.problems.topology import fault_tolerance
+from blixard.services.usage import disk_space
 from blixard.services.usage.gathering import Gatherer
 from blixard.services.views.members import member_views
 from blixard.state.backup.coverage import all_schedules
@@ -81,6 +83,10 @@ class ProblemService:
             for subject_type, method in LIST_METHODS.items()
             if ctx.denial(method, method.request()) is None
         }
+        if facts.disk_space:
+            kinds = disk_space.visible_kinds(ctx)
+            visible = tuple(entry for entry in facts.disk_space if entry.kind in kinds)
+            facts = dataclasses.replace(facts, disk_space=visible)
         return await compute(_reply, facts, visible_types)
 
     async def get_node_observations(
@@ -114,8 +120,11 @@ class ProblemService:
         return problems, frozenset(facts.state.members).difference(complete)
 
     async def _gather_facts(self, node_ctx: NodeContext) -> Facts:
-        (has_quorum, members), observations, refusal = await asyncio.gather(
-            _examine_quorum(node_ctx), self._gather_observations(node_ctx), _refusal(node_ctx)
+        (has_quorum, members), observations, refusal, space = await asyncio.gather(
+            _examine_quorum(node_ctx),
+            self._gather_observations(node_ctx),
+            _refusal(node_ctx),
+            self._measure_low_space(node_ctx),
         )
         return Facts(
             state=node_ctx.state,
@@ -128,7 +137,14 @@ class ProblemService:
             members=members,
             observations=observations,
             catalog=frozenset(node_ctx.image_ports.catalog),
+            disk_space=space,
         )
+
+    async def _measure_low_space(self, node_ctx: NodeContext) -> tuple[r.DiskSpace, ...]:
+        if not (users := await compute(users_of_low_space, node_ctx.state)):
+            return ()
+        entries, _ = await disk_space.measure(node_ctx, users, self._gatherer)
+        return tuple(entries)
 
     async def _gather_observations(self, node_ctx: NodeContext) -> dict[str, r.NodeObservations]:
         members = node_ctx.state.members

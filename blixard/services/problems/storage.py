@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from itertools import islice
 
 from msgspec import UNSET
 
 from blixard.model.ha import HaMode
 from blixard.model.pool import PoolFencing, PoolRecord
 from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.model.requests import DiskSpace, DiskSpaceKind, ListDiskSpaceRequest
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.tenant import SHARED
 from blixard.model.unused_data import HAS_DRIVE_OF, former_disks
@@ -19,7 +21,7 @@ from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
-from blixard.state.pools import disks, fencing
+from blixard.state.pools import disks, fencing, space_users
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
@@ -27,6 +29,13 @@ from blixard.state.replication.split_brains import TWO_WRITERS
 from blixard.state.vm import empty_pools, volume_moves
 
 FREE_SPACE_MIN = 0.1
+LARGEST_SHOWN = 3
+_SPACE_USER_NAMES = {
+    DiskSpaceKind.ROOT_DISK: "the root disk of VM {0.vm}",
+    DiskSpaceKind.VOLUME: "volume {0.name}",
+    DiskSpaceKind.REPLICA: "the replica of VM {0.vm}",
+}
+"""Snapshots are omitted, because the space of their disks includes them."""
 
 
 def describe_low_space(size_mib: int, free_mib: int) -> str:
@@ -34,6 +43,41 @@ def describe_low_space(size_mib: int, free_mib: int) -> str:
     if free_mib >= size_mib * FREE_SPACE_MIN:
         return ""
     return f"{format_bytes(free_mib * MIB)} of {format_bytes(size_mib * MIB)} free"
+
+
+def users_of_low_space(state: ClusterState) -> list[space_users.SpaceUser]:
+    """Return the disks and replicas whose storage is nearly full. Usually visits no VM."""
+    low_pools = {
+        (name, node)
+        for name, pool in state.pools.items()
+        for node, report in pool.reports.items()
+        if describe_low_space(report.size_mib, report.free_mib)
+    }
+    low_data, low_replicas = set(), set()
+    for node, room in state.rooms.items():
+        if describe_low_space(room.disk_mib, room.free_mib):
+            low_data.add(node)
+        if describe_low_space(*(room.replica_disk or (room.disk_mib, room.free_mib))):
+            low_replicas.add(node)
+    if not (low_pools or low_data or low_replicas):
+        return []
+
+    def is_low(entry: DiskSpace) -> bool:
+        if entry.pool:
+            return (entry.pool, entry.node) in low_pools
+        return entry.node in (low_replicas if entry.kind is DiskSpaceKind.REPLICA else low_data)
+
+    users = space_users.select(state, ListDiskSpaceRequest(kinds=tuple(_SPACE_USER_NAMES)))
+    return [user for user in users if is_low(user.entry)]
+
+
+def describe_largest(entries: Iterable[DiskSpace]) -> str:
+    """Return the end of a problem's detail that names the first entries; '' without any."""
+    largest = [
+        f"{_SPACE_USER_NAMES[entry.kind].format(entry)} ({format_bytes(entry.used_bytes)})"
+        for entry in islice((entry for entry in entries if entry.used_bytes), LARGEST_SHOWN)
+    ]
+    return f"; largest: {', '.join(largest)}" if largest else ""
 
 
 def pools(facts: Facts) -> Iterator[Problem]:
@@ -172,7 +216,8 @@ def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Pro
             subject=f"pool/{pool.spec.name}",
             severity=Severity.WARNING,
             summary=f"pool {pool.spec.name} is nearly full",
-            detail=join_reasons(low),
+            detail=join_reasons(low)
+            + describe_largest(entry for entry in facts.disk_space if entry.pool == pool.spec.name),
             remedy=facts.privileged(
                 f"enlarge {storage}, move disks to another pool, or look for data that you no "
                 f"longer need in 'blixard unused list --pool {pool.spec.name}'"

@@ -7,7 +7,7 @@ from blixard.model.errors import invalid
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import VM_NAME
 from blixard.services.base.rpc import Rpc, bound
-from blixard.services.usage import local, recent
+from blixard.services.usage import disk_space, local, recent
 from blixard.services.usage.service import UsageService
 from blixard.services.validation.fields import NODE, OWNER
 
@@ -45,4 +45,16 @@ RPCS = (
     Rpc(r.GetLocalUsageRequest, local.get_local_usage),
     Rpc(r.ListLocalUsageRequest, local.list_local_usage),
     Rpc(r.GetRecentUsageRequest, recent.get_recent_usage),
+    Rpc(
+        r.ListDiskSpaceRequest,
+        disk_space.list_disk_space,
+        {
+            "vm_names": VM_NAMES,
+            "volume": optional(VM_NAME),
+            "pool": optional(VM_NAME),
+            **NODE,
+            **OWNER,
+        },
+    ),
+    Rpc(r.MeasureLocalDisksRequest, disk_space.measure_local_disks),
 )

@@ -19,7 +19,12 @@ from blixard.security import cedar
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import is_too_old_to_serve, nodes_to_upgrade, upgrade_is_finished
 
-NEW_METHODS: frozenset[str] = frozenset()
+NEW_METHODS: frozenset[str] = frozenset(
+    {
+        "UsageService/ListDiskSpace",
+        "UsageService/MeasureLocalDisks",
+    }
+)
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),

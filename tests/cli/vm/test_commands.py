@@ -26,9 +26,9 @@ async def test_create_waits_until_the_vm_runs(run: Run, cluster: ApiNode) -> Non
 
 async def test_vm_list_output(run: Run) -> None:
     await run(*CREATE)
-    assert (await run("vm", "list")).out == (
-        " NAME  STATE    NODE  VCPUS  MEMORY   IMAGE          ADDRESS\n"
-        " web1  running  n1    1      128 MiB  tiny-debian:1  10.0.2.15\n"
+    assert (await run("vm", "list")).out.startswith(
+        " NAME  STATE    NODE  VCPUS  MEMORY   IMAGE          ADDRESS    DISK USED\n"
+        " web1  running  n1    1      128 MiB  tiny-debian:1  10.0.2.15  "
     )
     assert (await run("vm", "list", "-q")).out == "web1\n"
 

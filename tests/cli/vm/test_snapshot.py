@@ -68,9 +68,11 @@ async def test_snapshot_list_output(run: Run, cluster: ApiNode) -> None:
     cluster.answer("ListVmSnapshots", r.ListVmSnapshotsReply(snapshots=(clean, later)))
     result = await run(*SNAPSHOT, "list", "web1")
     assert result.out == (
-        " NAME   STATE     VM                    DISK   CREATED                  DESCRIPTION\n"
-        " clean  ready     running, with memory  2 GiB  2027-01-15 08:00:00 UTC  as installed\n"
-        " later  creating  stopped               -      2027-01-15 08:00:00 UTC  -\n"
+        " NAME   STATE     CONTENT               DISK   USED  CREATED                  "
+        "DESCRIPTION\n"
+        " clean  ready     running, with memory  2 GiB  -     2027-01-15 08:00:00 UTC  "
+        "as installed\n"
+        " later  creating  stopped               -      -     2027-01-15 08:00:00 UTC  -\n"
     )
     assert (await run(*SNAPSHOT, "list", "web1", "-q")).out == "clean\nlater\n"
     found = json.loads((await run(*SNAPSHOT, "list", "web1", "-o", "json")).out)

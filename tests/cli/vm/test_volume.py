@@ -49,9 +49,9 @@ async def test_volume_list_and_show_output(run: Run, cluster: ApiNode) -> None:
     cluster.edit(
         "ListVolumes", lambda reply: replace(reply, volumes=tuple(map(growing, reply.volumes)))
     )
-    assert (await run("volume", "list")).out == (
-        " NAME  STATE  NODE  SIZE    VM\n data  ready  n1    20 GiB  web1\n"
-    )
+    headers, row = (await run("volume", "list")).out.splitlines()
+    assert headers.split() == ["NAME", "STATE", "NODE", "SIZE", "USED", "VM"]
+    assert (row.startswith(" data  ready  n1    20 GiB  "), row.split()[-1]) == (True, "web1")
     assert (await run("volume", "list", "--vm", "web2", "-q")).out == ""
     assert (await run("volume", "list", "-q")).out == "data\n"
     assert (await run("volume", "show", "data")).out == (

@@ -177,7 +177,7 @@ def test_restored_vm_without_the_selector_label_survives_a_purge(
     assert 'labels: {"for": "1"}' in relabel(check=True)["diff"]["after"]
     assert not relabel()["warnings"]
     assert "warning" not in command("vm backup restore books1 --name bare --no-labels --label a=b")
-    declare()
+    declare(delete_disks=True)
     assert sorted(names(task)) == ["bare", "books1", "rescue"]
 
 

@@ -82,6 +82,7 @@ HARMLESS = {
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
     "ignore_protection "
+    "delete_disks space "
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction discard_disks disk_only every exec_timeout fail_fast format full host_address "
     "host_is_off include "
@@ -122,7 +123,8 @@ REFUSED = {
     "VM_RECOVER": "old_disk",
     "VM_RECREATE_DISK": "volume firmware_state",
     "VM_SNAPSHOT": "keep.prefix max_age",
-    "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels",
+    "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels "
+    "purge_except",
 }
 
 
@@ -160,6 +162,9 @@ def test_every_optional_option_is_classified(module: str) -> None:
                     "force",
                     "data_lost",
                     "on_image_change",
+                    "former_name",
+                    "former_tenant",
+                    "former_selector",
                 }
         paths = {path for path in paths if "." not in path}
     assert paths - set(WIDENING_OPTIONS.get(module, ())) == set(HARMLESS.get(module, "").split()), (
@@ -230,6 +235,7 @@ def test_no_deleting_state_accepts_a_missing_tenant(module: str) -> None:
     [
         ("VMS", {"purge": "yes", "defaults": {"tenant": None}}, "defaults.tenant"),
         ("VMS", {"purge": True, "defaults": None}, "defaults"),
+        ("VMS", {"purge": True, "purge_except": ""}, "purge_except"),
         ("VMS", {"vms": [{"state": " Absent", "tenant": ""}]}, "vms[0].tenant"),
         ("VMS", {"defaults": {"state": "absent"}, "vms": [{"state": ""}]}, "vms.state"),
         ("BACKUP", {"state": "restored", "replace": True, "new_name": ""}, "new_name"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -9,7 +10,7 @@ import pytest
 
 from tests.collection.modules.conftest import SMALL, Task, names
 
-SET = {"selector": {"set": "web"}, "purge": True, "defaults": SMALL}
+SET = {"selector": {"set": "web"}, "purge": True, "delete_disks": True, "defaults": SMALL}
 
 
 def vm_entries(*vms: str) -> list[dict[str, str]]:
@@ -67,6 +68,8 @@ def test_a_failure_is_named_and_prevents_the_purge(
         ({"selector": {}}, "selector"),
         ({"concurrency": 0}, "concurrency"),
         ({"vms": vm_entries("a", "a")}, "vms"),
+        ({"vms": [{"name": "a"}, {"name": "b", "former_name": "a"}]}, "former_name"),
+        ({"vms": [{"name": "a"}, {"name": "b", "former_tenant": "red"}]}, "former_tenant"),
         ({"vms": [{"name": "a"}, {"name": "b", "labels": {"set": "db"}}]}, "selector"),
     ],
 )
@@ -105,13 +108,14 @@ def test_a_set_does_not_take_over_the_vm_of_another_set(
 ) -> None:
     theirs = task("vm", name="instance", labels={"set": "db"}, **SMALL)["vm"]
     if is_race:  # The other set creates the VM after this task has looked for it.
-        module = "ansible_collections.blixard.core.plugins.module_utils._vms"
+        module = "ansible_collections.blixard.core.plugins.module_utils._set_entry"
         monkeypatch.setattr(f"{module}.find", lambda client, name: None)
     entries: list[dict[str, Any]] = [{}, {"labels": {"a": "b"}}, {"state": "absent"}]
     for entry in entries:
         message = task("vms", fails=True, vms=[{"name": "instance", **entry}], **SET)["msg"]
         assert "belongs to the set set=db" in message
-        assert ("--add-label set=web" in message) is not is_race
+        advises_move = not is_race and "state" not in entry
+        assert ('former_selector: {"set": "db"}' in message) is advises_move
     assert [vm["spec"] for vm in task("vm_info")["vms"]] == [theirs["spec"]]
 
 
@@ -121,3 +125,84 @@ def test_a_static_address_of_two_items_is_refused_first(task: Task) -> None:
         "vms", vms=[{"name": "a"}, {"name": "b"}], defaults=defaults, check=True, fails=True
     )
     assert "192.0.2.40 is listed for both a and b" in refused["msg"]
+
+
+def test_an_entry_renames_its_vm_once(task: Task) -> None:
+    uuid = task("vms", vms=vm_entries("old"), **SET)["vms"][0]["vm"]["uuid"]
+    vms = [{"name": "new", "former_name": "old"}, {"name": "fresh", "former_name": "never"}]
+    planned = task("vms", vms=vms, check=True, **SET)
+    assert (planned["purged"], names(task)) == ([], ["old"])
+    assert "name: old" in planned["diff"][0]["before"]
+    assert "name: new" in planned["diff"][0]["after"]
+    assert task("vms", vms=vms, **SET)["vms"][0]["vm"]["uuid"] == uuid
+    assert names(task) == ["fresh", "new"]
+    task("vm", name="old", labels={"set": "db"}, **SMALL)
+    assert not task("vms", vms=vms, **SET)["changed"]
+    task("vm", name="old", labels={"set": "web"})
+    assert "both old and new exist" in task("vms", vms=vms, fails=True, **SET)["msg"]
+    assert names(task) == ["fresh", "new", "old"]
+
+
+def test_a_former_name_takes_no_vm_from_another_set(task: Task) -> None:
+    task("vm", name="old", labels={"set": "db"}, **SMALL)
+    entries: list[dict[str, Any]] = [{}, {"state": "absent", "former_selector": {"set": "db"}}]
+    for entry in entries:
+        vms = [{"name": "new", "former_name": "old", **entry}]
+        assert "belongs to the set set=db" in task("vms", vms=vms, fails=True, **SET)["msg"]
+    assert names(task) == ["old"]
+
+
+@pytest.mark.parametrize("is_giver_first", [True, False])
+@pytest.mark.parametrize(
+    ("selector", "entry"),
+    [
+        ({"team": "blue"}, {"tenant": "blue", "former_tenant": "default"}),
+        ({"app": "shop"}, {"former_selector": {"team": "red"}}),
+        (
+            {"team": "blue"},
+            {"name": "sql", "former_name": "db", "former_selector": {"team": "red"}},
+        ),
+    ],
+)
+def test_an_entry_moves_to_another_set_with_its_disks(
+    task: Task, selector: dict[str, str], entry: dict[str, Any], is_giver_first: bool
+) -> None:
+    giver = partial(task, "vms", selector={"team": "red"}, purge=True, defaults=SMALL)
+    taker = partial(task, "vms", selector=selector, purge=True, vms=[{"name": "db", **entry}])
+    uuid = giver(vms=[{"name": "db", "labels": {"own": "label"}}])["vms"][0]["vm"]["uuid"]
+    for check in (True, False):
+        refused = giver(vms=vm_entries("other"), check=check, fails=True)
+        assert "listed: db. If a VM moves to another set, name it in purge_except" in refused["msg"]
+    assert names(task) == ["db"]
+
+    tasks = [partial(giver, vms=[], purge_except=["db"], delete_disks=True), taker]
+    for check, changes in ((True, 1), (False, 1), (False, 0)):
+        results = [run(check=check) for run in (tasks if is_giver_first else tasks[::-1])]
+        assert [result["purged"] for result in results] == [[], []]
+        assert sum(len(result["diff"]) for result in results) == changes
+    (vm,) = task("vm_info")["vms"]
+    assert (vm["uuid"], vm["tenant"]) == (uuid, entry.get("tenant", "default"))
+    assert vm["spec"]["name"] == entry.get("name", "db")
+    assert vm["spec"]["labels"] == {"own": "label", **selector}
+    assert not giver(vms=[])["changed"]
+
+
+def test_no_empty_vm_replaces_one_that_the_token_cannot_see(task: Task) -> None:
+    task("vm", name="old", tenant="red", **SMALL)
+    token = task("token", name="blue", role="operator", tenants=["blue"])["secret"]
+    vms = [{"name": "new", "tenant": "blue", "former_name": "old", "former_tenant": "red"}]
+    refused = task("vms", vms=vms, token=token, fails=True, **SET)
+    assert "needs a token for both tenants" in refused["msg"]
+    assert names(task) == ["old"]
+
+
+def test_the_info_modules_return_the_space_of_disks(task: Task) -> None:
+    task("vm", name="sized", disks=[{"volume": "sized-data", "size": "1MiB"}], **SMALL)
+    (vm,) = task("vm_info", space=True)["vms"]
+    assert sorted(entry["kind"] for entry in vm["space"]) == ["root_disk", "volume"]
+    (volume,) = task("volume_info", name="sized-data", space=True)["volumes"]
+    assert [(entry["vm"], entry["size_bytes"]) for entry in volume["space"]] == [("sized", 2**20)]
+    (node,) = task("node_info", space=True)["nodes"]
+    assert sum(entry["vm"] == "sized" for entry in node["space"]) == 2
+    task("vm", name="sized", state="absent")
+    task("volume", name="sized-data", state="absent")

@@ -21,6 +21,7 @@ from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.operated import OperatedCluster
 from tests.support.notifications import WebhookServer, shorten_timers
 from tests.support.remedies import advised_commands
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 
@@ -105,6 +106,10 @@ async def test_full_host_lists_the_vms_to_move(
             await cluster.problem("node_memory_low", "node/node1"),
         ]
         await cluster.until(lambda: cluster.vm("web").uuid in cluster["node1"].context.usage.newest)
+        await until(
+            lambda: cluster.problem("node_disk_low", "node/node1"),
+            holds=lambda problem: "root disk of VM web" in problem.detail.partition("largest: ")[2],
+        )
         for problem in problems:
             assert "web" in await cluster.run_advice(problem)
         await cluster.run("vm migrate web --to node2")

@@ -29,7 +29,7 @@ async def test_every_path_respects_deletion_protection(pair: Pair) -> None:
     for check in (True, False):
         for module, options in (
             ("vm", {"name": "db", "state": "absent", "force": True, "deletion_protection": False}),
-            ("vms", {"vms": [], "selector": {"app": "shop"}, "purge": True}),
+            ("vms", {"vms": [], "selector": {"app": "shop"}, "purge": True, "delete_disks": True}),
             ("volume", {"name": "data", "state": "absent"}),
         ):
             result = await pair.task(module, check=check, fails=True, **options)

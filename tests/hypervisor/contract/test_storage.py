@@ -152,6 +152,35 @@ async def test_revert_restores_content_and_size_and_keeps_all_snapshots(store: S
     assert not await driver.exists(path)
 
 
+async def test_a_snapshot_uses_the_space_that_nothing_else_shares(store: Store) -> None:
+    driver, path, block = store.driver, store.volume, 4 * MIB  # the size of Ceph's objects
+
+    async def write(*numbers: int) -> None:
+        async with driver.open_writer(path, 8 * block, None) as writer:
+            for offset in (n * block + part for n in numbers for part in range(0, block, MIB)):
+                await writer.write(offset, b"\1" * MIB)
+
+    async def snapshot_blocks() -> dict[str, int]:
+        sizes = await driver.measure_snapshots(path, in_thread)
+        return {name: round(size / block) for name, size in sizes.items()}
+
+    assert await driver.measure([path], in_thread) == {}
+    await write(0, 1, 2, 3, 4)
+    assert await snapshot_blocks() == {}
+    await driver.create_snapshot(path, "first")
+    assert await snapshot_blocks() == {"first": 0}
+    await write(0, 1, 5)
+    await driver.create_snapshot(path, "second")
+    await write(0, 2)  # Both snapshots have the former block 2.
+    assert await snapshot_blocks() == {"first": 2, "second": 1}
+    assert (await driver.measure([path], in_thread))[path].used_bytes // block == 10
+    await driver.delete_snapshot(path, "first")
+    assert await snapshot_blocks() == {"second": 2}
+    async with driver.open_writer(path, 8 * block, None) as writer:
+        await writer.zero(3 * block, block)
+    assert await snapshot_blocks() == {"second": 3}
+
+
 async def test_rename_never_replaces_a_disk(store: Store) -> None:
     driver, path = store.driver, store.overlay().path
     await driver.create_volume(draft_path(path), MIB)

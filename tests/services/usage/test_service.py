@@ -71,6 +71,20 @@ async def test_filters_order_and_limit(busy: InProcessNode) -> None:
     assert await listed(busy, hosts_only=True) == r.ListUsageReply(hosts=everything.hosts)
 
 
+async def test_a_tenant_sees_only_the_space_of_its_own_disks(busy: InProcessNode) -> None:
+    async def owners(tenants: tuple[str, ...], **fields: Any) -> list[str]:
+        request = r.ListDiskSpaceRequest(**fields)
+        key = "UsageService/ListDiskSpace"
+        reply = await busy.call(key, request, role=Role.VIEWER, tenants=tenants)
+        assert reply.total == len(reply.entries)
+        return sorted(entry.vm or entry.name for entry in reply.entries)
+
+    await busy.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="data", size_mib=1))
+    assert await owners(()) == ["data", "large", "off", "shop", "small"]
+    assert await owners(ACME) == await owners((), tenant="acme") == ["shop"]
+    assert await owners(ACME, vm_names=("large",)) == await owners(ACME, volume="data") == []
+
+
 async def test_a_tenant_sees_only_its_own_vms(busy: InProcessNode) -> None:
     own = await listed(busy, ACME, order=r.UsageOrder.MEMORY, limit=1)
     assert (names(own), own.total_vms, own.hosts) == (["shop"], 1, ())
@@ -169,17 +183,24 @@ async def test_callers_share_one_request_per_node_and_interval(
     assert len(requests) == 3
 
 
-async def test_metrics_have_series_only_for_running_vms(busy: InProcessNode) -> None:
+async def test_metrics_have_load_series_only_for_running_vms(
+    busy: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("blixard.reconcile.pools.space_meter.WAIT_SECONDS", 60)
+
     async def scrape() -> str:
         return (await busy.pipeline.metrics_text(ROLES[Role.METRICS])).decode()
 
     text = await scrape()
     assert 'blixard_vm_memory_total_bytes{node="n1",tenant="acme",vm="shop"} 2.68435456e+08' in text
     assert 'blixard_host_cpu_seconds_total{node="n1"}' in text
-    assert 'vm="off"' not in text
+    assert not re.search('blixard_vm_.*vm="off"', text)
+    disk = 'blixard_disk_used_bytes{node="n1",pool="",tenant="acme",vm="shop",volume=""}'
+    assert disk in text
     await busy.apply("shop", state=DesiredState.STOPPED, force=True)
     await busy.wait("shop", WaitCondition.STOPPED)
-    assert 'vm="shop"' not in await scrape()
+    text = await scrape()
+    assert [line.split()[0] for line in text.splitlines() if 'vm="shop"' in line] == [disk]
     await take_samples(busy.runtime.node_ctx.usage)
     assert names(await listed(busy)) == ["large", "small"]
 

@@ -72,6 +72,7 @@ REFUSED = frozenset({"DeletePool", "DeleteNetwork", "DeleteSecurityGroup", "Reco
 
 _OMITTED = {
     "only nodes call it": "GetPowerProgress ProbeMigration MeasureVm GetHardwareIds GetLocalUsage "
+    "MeasureLocalDisks "
     "GetRecentUsage ListLocalUsage GetNodeObservations CheckPoolPath CheckCephPool ReadState",
     "reads the host's files or listeners": "ReadVmConsole GetVmImageUpload ExportVmImage ExportVm "
     "ImportVm ListForeignDomains AdoptVm GetMemberCertificate "

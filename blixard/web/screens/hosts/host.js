@@ -1,4 +1,4 @@
-// One host: its load, VMs, network paths and images.
+// One host: its load, VMs, disks, network paths and images.
 import { href } from "../../app/router.js";
 import { UsageCharts } from "../../charts/usage.js";
 import {
@@ -29,6 +29,7 @@ import { HostImages } from "./images.js";
 import { ACQUIRE, AcquireLockDialog, LockNotice, useLock } from "./lock.js";
 import { Network } from "./network.js";
 import { OldDisks } from "./old-disks.js";
+import { HostSpace } from "./space.js";
 import { AllocationMeter, HostState, StorageMeter, useMembers, VcpuMeter } from "./status.js";
 import { HostVms } from "./vms.js";
 
@@ -52,6 +53,7 @@ export default function Host({ params }) {
   const tabs = [
     { id: "overview", label: "Overview", view: html`<${Overview} node=${node} member=${member} vms=${vms} />` },
     { id: "vms", label: "VMs", count: vms.length, view: html`<${HostVms} name=${name} vms=${vms} />` },
+    { id: "disks", label: "Disks", view: html`<${HostSpace} name=${name} />` },
     { id: "network", label: "Network", view: html`<${Network} name=${name} members=${members} />` },
     { id: "images", label: "Images", view: html`<${HostImages} name=${name} />` },
   ].map((tab) => ({ ...tab, href: href("hosts", name, tab.id) }));

@@ -775,6 +775,27 @@ options:
             a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
         type: int
+      former_name:
+        description:
+          - If only a VM with this name exists, rename that VM to O(vms[].name). If neither VM exists,
+            the VM is created.
+          - The entry fails if both VMs exist, unless the rename is done and the former name now belongs
+            to a VM of another set or tenant.
+        type: str
+        version_added: 0.20.0
+      former_tenant:
+        description:
+          - If the VM belongs to this tenant, transfer it to O(vms[].tenant) as O(blixard.core.blixard_vm#module:new_tenant)
+            does, and move it into this set.
+          - The caller must be authorized for both tenants until the VM has been transferred.
+        type: str
+        version_added: 0.20.0
+      former_selector:
+        description:
+          - The O(selector) of the VM's former set. If the VM has all of these labels, the labels of this
+            set replace them.
+        type: dict
+        version_added: 0.20.0
   defaults:
     suboptions:
       state: *id001

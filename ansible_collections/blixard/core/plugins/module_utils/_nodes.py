@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._usage import with_node_usage
+from ansible_collections.blixard.core.plugins.module_utils._usage import with_node_usage, with_space
 
 LIST, MEMBERS = "NodeService/ListNodes", "MemberService/ListMembers"
 HEALTH = "ClusterService/HealthCheck"
@@ -32,7 +32,7 @@ def info(client, params):
                 raise
             missing = str(error)
         if not missing:
-            return with_node_usage(client, result, params.get("usage"))
+            return with_node_usage(client, with_space(client, result, "nodes", params), params.get("usage"))
         if time.monotonic() + POLL_SECONDS > end:
             message = "timed out after {0:g} s: {1}".format(params["wait_timeout"], missing)
             raise ApiError("deadline_exceeded", message)

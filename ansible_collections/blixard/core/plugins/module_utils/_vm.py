@@ -30,7 +30,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
     seconds,
     string_map,
 )
-from ansible_collections.blixard.core.plugins.module_utils._usage import with_vm_usage
+from ansible_collections.blixard.core.plugins.module_utils._usage import with_space, with_vm_usage
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import KINDS, SPEC_FIELDS
 from ansible_collections.blixard.core.plugins.module_utils._vm_suboptions import complete_suboptions
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
@@ -281,7 +281,7 @@ def info(client, params):
     vms = [dict(vm, spec=dict(vm["spec"], user_data=None)) if vm.get("user_data_sha256") else vm for vm in vms]
     count = "1 VM" if len(vms) == 1 else "{0} VMs".format(len(vms))
     result = {"changed": False, "vms": vms, "without_backup_schedule": _without_backup_schedule(vms), "msg": count}
-    return with_vm_usage(client, result, params.get("usage"))
+    return with_vm_usage(client, with_space(client, result, "vms", params), params.get("usage"))
 
 
 def _without_backup_schedule(vms):

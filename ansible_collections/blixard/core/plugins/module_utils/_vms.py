@@ -14,8 +14,8 @@ from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
+from ansible_collections.blixard.core.plugins.module_utils._set_entry import apply_entry
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, string_map
-from ansible_collections.blixard.core.plugins.module_utils._vm import ensure as ensure_vm
 from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, find, static_addresses
 
 CONCURRENCY_MAX = 64
@@ -31,14 +31,18 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     _check(params, selector)
     wanted = [_merge_options(params, item, selector) for item in params["vms"]]
     _check_unique_addresses(wanted)
+    _check_former_options(wanted)
     if params["purge"]:
         _check_purge_scope(client, params, selector, wanted)
+        # A listed VM may be an unlisted VM under a new name, so the refusal must precede its creation.
+        if not params["delete_disks"]:
+            _plan_purge(client, params, selector, wanted)
     results = _apply_all(client, params, wanted, selector, check_mode)
     purge_warnings: list[str] = []
     # A VM that failed may be the replacement for a VM that would be purged.
     if params["purge"] and not any(outcome["failed"] for outcome in results):
         try:
-            unlisted, purge_warnings = _plan_purge(client, params, selector, results)
+            unlisted, purge_warnings = _plan_purge(client, params, selector, wanted)
         except ApiError as error:
             raise error.with_partial(_summary(results, len(wanted), check_mode))
         results += _apply_all(client, params, unlisted, selector, check_mode)
@@ -64,6 +68,18 @@ def _check(params: dict, selector: dict) -> None:
     for name, times in Counter(item["name"] for item in params["vms"]).items():
         if times > 1:
             raise ApiError("invalid_argument", f"{name} is listed {times} times", field="vms")
+
+
+def _check_former_options(wanted: list[dict]) -> None:
+    names = Counter(name for vm in wanted for name in (vm["name"], vm.get("former_name")) if name)
+    for vm in wanted:
+        name, former_name, former_tenant = vm["name"], vm.get("former_name"), vm.get("former_tenant")
+        if former_name and names[former_name] > 1:
+            message = f"{former_name} is listed as the former name of {name}, and as another name or former name"
+            raise ApiError("invalid_argument", message, field="former_name")
+        if former_tenant and (vm["tenant"] or former_tenant) == former_tenant:
+            message = f"{name} needs another tenant than {former_tenant} in its option tenant or in defaults.tenant"
+            raise ApiError("invalid_argument", message, field="former_tenant")
 
 
 def _check_unique_addresses(wanted: list[dict]) -> None:
@@ -114,12 +130,18 @@ def _check_purge_scope(client: Client, params: dict, selector: dict, wanted: lis
         raise ApiError("failed_precondition", message, field="purge")
 
 
-def _plan_purge(client: Client, params: dict, selector: dict, results: list[dict]) -> tuple[list[dict], list[str]]:
-    """Return the options that delete each unlisted VM of the set, and warnings about other tenants' VMs."""
-    listed = {item["name"] for item in params["vms"]}
+def _plan_purge(client: Client, params: dict, selector: dict, wanted: list[dict]) -> tuple[list[dict], list[str]]:
+    """Return the options that delete each unlisted VM of the set, and warnings about other tenants' VMs.
+
+    :raises ApiError: if there is a VM to delete, and the task does not allow that.
+    """
+    listed = {name for vm in wanted for name in (vm["name"], vm.get("former_name"))}
+    listed.update(params["purge_except"] or ())
     selected = client.call("VmService/ListVms", {"labels": selector})["vms"]
     unlisted = [vm for vm in selected if vm["spec"]["name"] not in listed and not vm.get("drill")]
-    tenants = _purged_tenants(client, params, results) if unlisted else set()
+    tenants = _purged_tenants(client, params, wanted, selected) if unlisted else set()
+    if not params["delete_disks"]:
+        _refuse_deletion([vm for vm in unlisted if vm["tenant"] in tenants and vm["status"]["state"] != "deleting"])
     deletions, spared = [], []
     for vm in unlisted:
         name, tenant = vm["spec"]["name"], vm["tenant"]
@@ -134,17 +156,33 @@ def _plan_purge(client: Client, params: dict, selector: dict, results: list[dict
     return deletions, [warning] if spared else []
 
 
-def _purged_tenants(client: Client, params: dict, results: list[dict]) -> set[str]:
+def _refuse_deletion(unlisted: list[dict]) -> None:
+    """A task cannot tell a VM that is no longer needed from one whose entry has moved to a later task."""
+    if unlisted:
+        names = ", ".join(vm["spec"]["name"] for vm in unlisted)
+        message = (
+            f"the set has VMs that are not listed: {names}. If a VM moves to another set, name it in purge_except. "
+            "If it has a new name, set former_name in its entry. To delete a VM with its root disk, list it with "
+            "'state: absent', or set 'delete_disks: true' for all unlisted VMs"
+        )
+        raise ApiError("failed_precondition", message, field="purge")
+
+
+def _purged_tenants(client: Client, params: dict, wanted: list[dict], selected: list[dict]) -> set[str]:
     defaults = params["defaults"] or {}
     if defaults.get("tenant"):
         return {defaults["tenant"]}
+    known = {vm["spec"]["name"]: vm for vm in selected}
     tenants = set()
-    for item, result in zip(params["vms"], results):
-        if item.get("tenant"):
-            tenants.add(item["tenant"])
-        elif (item.get("state") or defaults.get("state")) != "absent":
-            tenants.add(result["vm"]["tenant"] or _default_tenant(client))
-    return tenants or {_default_tenant(client)}
+    for options in wanted:
+        if options["tenant"]:
+            tenants.add(options["tenant"])
+        elif options["state"] != "absent":
+            # A new clone belongs to the tenant of its source.
+            names = filter(None, (options["name"], options.get("former_name"), options["clone_of"]))
+            vm = next(filter(None, (known.get(name) or find(client, name) for name in names)), None)
+            tenants.add(vm["tenant"] if vm else "")
+    return {tenant or _default_tenant(client) for tenant in tenants or {""}}
 
 
 def _default_tenant(client: Client) -> str:
@@ -206,42 +244,9 @@ def _is_cluster_unavailable(client: Client, result: dict) -> bool:
 
 def _apply(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
     try:
-        if selector:
-            return _apply_in_set(client, options, selector, check_mode)
-        return ensure_vm(client, options, check_mode)
+        return apply_entry(client, options, selector, check_mode)
     except ApiError as error:
         return error.result()
-
-
-def _apply_in_set(client: Client, options: dict, selector: dict, check_mode: bool) -> dict:
-    """Apply the options, unless the VM belongs to another set."""
-    name = options["name"]
-    vm = find(client, name)
-    labels = selector if vm is None else vm["spec"]["labels"]
-    for key, value in selector.items():
-        if labels.get(key, value) != value:
-            message = (
-                f"VM {name} belongs to the set {key}={labels[key]}: choose another name, or move the VM to this set "
-                f"with 'blixard vm update {name} --add-label {key}={value}'"
-            )
-            raise ApiError("failed_precondition", message, field="selector", reason="name_in_use")
-    # The daemon repeats the check, because another task may create the VM at the same time.
-    result = _apply_with_selector(client, dict(options, selector=selector), vm, selector, check_mode)
-    if options["state"] != "absent" and not selector.items() <= labels.items():
-        warning = f"{name} already exists, and joins this set: a task with purge can delete the VM from now on"
-        result["warnings"] = [*result.get("warnings", ()), warning]
-    return result
-
-
-def _apply_with_selector(client: Client, options: dict, vm: dict | None, selector: dict, check_mode: bool) -> dict:
-    """If the options set no labels, an existing VM keeps its labels, and gains those of the selector."""
-    if options["labels"] is not None or options["state"] == "absent":
-        return ensure_vm(client, options, check_mode)
-    if vm is None:
-        return ensure_vm(client, dict(options, labels=selector), check_mode)
-    if selector.items() <= vm["spec"]["labels"].items():
-        return ensure_vm(client, options, check_mode)
-    return ensure_vm(client, dict(options, labels=selector, purge_labels=False), check_mode)
 
 
 def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:

@@ -11,6 +11,7 @@ from ansible_collections.blixard.core.plugins.module_utils._deletion import assu
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._tenants import find_resource
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
+from ansible_collections.blixard.core.plugins.module_utils._usage import with_space
 
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
@@ -32,7 +33,8 @@ def info(client, params):
     request = {option: params[option] or "" for option in ("node", "vm", "tenant")}
     found = client.call("VolumeService/ListVolumes", request)["volumes"]
     found = [volume for volume in found if params["name"] in (None, volume["name"])]
-    return {"changed": False, "volumes": found, "msg": format_count(len(found), "volume")}
+    result = {"changed": False, "volumes": found, "msg": format_count(len(found), "volume")}
+    return with_space(client, result, "volumes", params)
 
 
 def ensure(client, params, check_mode):

@@ -31,6 +31,11 @@ options:
     type: str
     choices: [now, hour, day, week, month, year]
     version_added: 0.12.0
+  space:
+    description: Also return the space that the disks, snapshots and replicas of each node use.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   wait:
     description:
       - Wait until the listed nodes are reachable and have caught up with the Raft log.
@@ -147,6 +152,12 @@ nodes:
       returned: with O(usage)
       type: dict
       version_added: 0.12.0
+    space:
+      description: The node's entries, with the keys of RV(blixard.core.blixard_vm_info#module:vms[].space).
+      returned: with O(space)
+      type: list
+      elements: dict
+      version_added: 0.20.0
     usage_history:
       description: The host's history, with the keys of RV(blixard.core.blixard_vm_info#module:vms[].usage_history).
       returned: if O(usage) is a range

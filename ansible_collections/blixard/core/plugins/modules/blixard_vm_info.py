@@ -35,6 +35,11 @@ options:
     type: str
     choices: [now, hour, day, week, month, year]
     version_added: "0.12.0"
+  space:
+    description: Also return the space that each VM's disks, snapshots and replicas use, in RV(vms[].space).
+    type: bool
+    default: false
+    version_added: "0.20.0"
 attributes:
   check_mode:
     support: full
@@ -111,6 +116,26 @@ vms:
         network_transmit_bytes_per_second: 96214
         storage_used_bytes: 0
         storage_total_bytes: 0
+    space:
+      description:
+        - An entry for the root disk and for each volume, snapshot and replica, largest first.
+        - The C(used_bytes) of a disk include its snapshots. Those of a snapshot are what its deletion
+          would free. They are unknown if C(measured_at_ms) is 0.
+      returned: with O(space)
+      type: list
+      elements: dict
+      version_added: "0.20.0"
+      sample:
+        - kind: volume
+          vm: web1
+          name: data
+          tenant: default
+          node: demo1
+          pool: ""
+          size_bytes: 10737418240
+          used_bytes: 44040192
+          measured_at_ms: 1790000000000
+          created_at_ms: 1780000000000
     usage_history:
       description:
         - C(points) has the keys of RV(vms[].usage) for each step from C(start_ms) to C(end_ms) in

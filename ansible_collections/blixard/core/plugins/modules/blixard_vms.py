@@ -13,7 +13,10 @@ version_added: "0.9.0"
 description:
   - Creates, updates and deletes many VMs concurrently in one task. Each VM is handled in the same
     way as by M(blixard.core.blixard_vm).
-  - With O(purge), VMs that have the labels of O(selector) and are not listed are deleted.
+  - With O(purge) and O(delete_disks), VMs that have the labels of O(selector) and are not listed
+    are deleted.
+  - An entry with O(vms[].former_name), O(vms[].former_tenant) or O(vms[].former_selector) renames
+    its VM, or takes it over from another tenant or set. The guest keeps running.
 options:
   defaults:
     description:
@@ -31,12 +34,14 @@ options:
     description:
       - Labels that identify the set. They are added to the labels of every listed VM.
       - A listed VM that has one of these keys with another value belongs to another set, and fails
-        without a change. Any other existing VM joins the set with a warning.
+        without a change, unless its entry has O(vms[].former_selector) or O(vms[].former_tenant).
+        Any other existing VM joins the set with a warning.
     type: dict
   purge:
     description:
-      - Delete the VMs that have all labels of O(selector) and are not in O(vms), with their root
-        disks. An empty O(vms) deletes all of the set's VMs in one tenant.
+      - Allow no VM that has all labels of O(selector) and is in neither O(vms) nor
+        O(purge_except). With O(delete_disks), such VMs are deleted. Otherwise the task fails before
+        it changes anything, because their entries may have moved to another task.
       - Purging happens last, and only if no listed VM has failed.
       - Purging is limited to O(defaults.tenant), or else to the tenants of the listed VMs. Without
         either, it is limited to the token's only tenant, or to V(default). A warning names the
@@ -46,6 +51,21 @@ options:
       - O(defaults.force) and O(defaults.stop_timeout) apply.
     type: bool
     default: false
+  delete_disks:
+    description:
+      - Let O(purge) delete every unlisted VM with its root disk. An empty O(vms) then deletes all of
+        the set's VMs in one tenant.
+      - To delete a single VM, list it with O(vms[].state=absent) instead.
+    type: bool
+    default: false
+    version_added: "0.20.0"
+  purge_except:
+    description:
+      - Names of VMs that O(purge) leaves alone, such as a VM whose entry has moved to another set.
+        The VMs need not exist.
+    type: list
+    elements: str
+    version_added: "0.20.0"
   concurrency:
     description: >-
       Number of VMs to process concurrently, including VMs that the task is waiting for. From 1 to
@@ -90,6 +110,7 @@ EXAMPLES = r"""
   blixard.core.blixard_vms:
     selector: {set: web}
     purge: true
+    delete_disks: true
     defaults:
       state: started
       image: debian:13
@@ -99,6 +120,25 @@ EXAMPLES = r"""
       - name: web1
       - name: web2
         vcpus: 2
+
+- name: Let db1 leave the set of the team red
+  blixard.core.blixard_vms:
+    selector: {team: red}
+    purge: true
+    purge_except: [db1]
+    defaults: {tenant: red}
+    vms:
+      - name: web1
+
+- name: Take db1 over, under a new name
+  blixard.core.blixard_vms:
+    selector: {team: blue}
+    purge: true
+    defaults: {tenant: blue}
+    vms:
+      - name: orders
+        former_name: db1
+        former_tenant: red
 
 - name: Restart the VMs one at a time
   blixard.core.blixard_vms:

@@ -25,6 +25,11 @@ options:
   tenant:
     description: Only volumes of this tenant.
     type: str
+  space:
+    description: Also return the space that each volume uses.
+    type: bool
+    default: false
+    version_added: "0.20.0"
 attributes:
   check_mode:
     support: full
@@ -52,7 +57,9 @@ EXAMPLES = r"""
 
 RETURN = r"""
 volumes:
-  description: The matching volumes, each with the keys of RV(blixard.core.blixard_volume#module:volume).
+  description:
+    - The matching volumes, each with the keys of RV(blixard.core.blixard_volume#module:volume).
+    - With O(space), C(space) is a list with the volume's entry of RV(blixard.core.blixard_vm_info#module:vms[].space).
   type: list
   returned: success
   elements: dict

@@ -177,6 +177,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("the VMs get no common tenant or security groups", "defaults"),
         **_below("defaults", _VM),
         **_below("vms", _VM),
+        **_refuse("purge spares no unlisted VM", "purge_except"),
     },
     "VOLUME": {**_TENANT, **_ANY_NODE, **_warn("a new volume can be deleted", "deletion_protection")},
     "VOLUME_INFO": _filters("name", "node", "vm", "tenant"),

@@ -29,6 +29,7 @@
       blixard.core.vms: # noqa: fqcn[canonical]
         selector: {itest: "{{ nonce }}"}
         purge: true
+        delete_disks: true
         vms:
           - name: "itest-a-{{ nonce }}"
       register: shrunk
@@ -49,4 +50,5 @@
       blixard.core.blixard_vms:
         selector: {itest: "{{ nonce }}"}
         purge: true
+        delete_disks: true
         vms: []
