@@ -21,6 +21,7 @@ from tests.support.programs.daemon import DaemonProcess
 from tests.support.programs.stale_domains import remove_domains
 from tests.support.storage.fuse_mount import FuseMount, fuse_mount, needs_fuse
 from tests.support.vm.backups import seeded_bytes
+from tests.support.waiting import wait_until
 
 pytestmark = [needs_fuse, pytest.mark.slow]
 
@@ -147,7 +148,10 @@ def test_daemon_stops_and_starts_despite_a_stuck_io_process(
     assert len(list(Path(f"/proc/{writer}/task").iterdir())) > 1, "a thread is still in the kernel"
 
     mount.resume()
-    backup_id = back_up(node, HUNG, "nas")
+    # The new daemon has read the hung store too, and refuses further jobs until that read returns.
+    backup_id = wait_until(
+        lambda: back_up(node, HUNG, "nas"), ignore=lambda error: "is not responding" in str(error)
+    )
     with connect(node) as client:
         assert [backup.id for backup in client.vm_backups(store="nas")] == [backup_id]
 
