@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from blixard.hypervisor.contract.usage import UsageCounters
+from blixard.hypervisor.host.claimed_memory import read_arc_statistics
 from blixard.hypervisor.networks.traffic import Traffic, read_traffic
 
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
@@ -52,12 +53,8 @@ def _read_memory(root: Path) -> tuple[int, int]:
 
 def _reclaimable_arc_bytes(root: Path) -> int:
     """Return how much of its cache ZFS releases on demand. MemAvailable does not include that."""
-    try:
-        lines = (root / "proc/spl/kstat/zfs/arcstats").read_text().splitlines()
-    except OSError:
-        return 0
-    values = {row[0]: row[-1] for row in map(str.split, lines) if row}
-    return max(int(values.get("size", 0)) - int(values.get("c_min", 0)), 0)
+    values = read_arc_statistics(root)
+    return max(values.get("size", 0) - values.get("c_min", 0), 0)
 
 
 def _read_disks(root: Path) -> tuple[int, int]:

@@ -40,6 +40,9 @@ def summarize(rounds: Iterable[Mapping[str, Usage]], end_ms: int) -> GetRecentUs
         vms=tuple(
             _averages(uuid, minutes[uuid], round_counts) for uuid in sorted(minutes.keys() - {HOST})
         ),
+        memory_total_bytes=max(
+            (int(sample.memory_total_bytes) for minute in host for sample in minute), default=0
+        ),
     )
 
 

@@ -189,8 +189,9 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """The host's logical CPUs, physical memory in MiB, and hypervisor.
+    """The host's logical CPUs, memory in MiB, and hypervisor.
 
+    :param memory_mib: the physical memory without that of Ceph, ZFS and reserved huge pages.
     :param offer: the machine types and CPU available to guests; None if the hypervisor does not
         report them.
     :param nat_subnet: the IPv4 subnet of the built-in network ``nat``. If that network does not

@@ -8,8 +8,8 @@ from typing import NamedTuple
 class QemuSurvey(NamedTuple):
     """The result of one comparison.
 
-    :param installation: a number that changes whenever the installed QEMU is replaced, and
-        whenever libvirt restarts, which can also change the host's facts.
+    :param installation: a number that changes whenever the installed QEMU is replaced,
+        libvirt restarts, or the memory that guests can get changes. Each affects the host's facts.
     :param outdated: the process ID of each guest that started before a replacement, by UUID.
     """
 

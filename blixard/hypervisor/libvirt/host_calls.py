@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
@@ -11,6 +11,7 @@ from blixard.hypervisor.contract.backend import Accelerator, HostFacts
 from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.hypervisor.devices.inventory import read_devices
 from blixard.hypervisor.host.check import check_dns_names
+from blixard.hypervisor.host.claimed_memory import ClaimedMemory
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing
@@ -35,6 +36,7 @@ class HostCalls:
     client: LibvirtClient
     accelerator: Accelerator
     networks: NetworkTable
+    claimed_memory: ClaimedMemory = field(default_factory=ClaimedMemory)
 
     async def facts(self) -> HostFacts:
         info = await self.client.connection.call("describe the host", observing.host_info)
@@ -44,9 +46,10 @@ class HostCalls:
             describe_host_networks, table=self.networks, owner=self.client.owner
         )
         subnet, mtus = await self.client.connection.call("describe the networks", describe_networks)
+        claimed_mib = await in_thread(self.claimed_memory.read_mib)
         return HostFacts(
             cpus=info.cpus,
-            memory_mib=info.memory_mib,
+            memory_mib=max(info.memory_mib - claimed_mib, 1),  # 0 would mean "unknown"
             accelerator=self.accelerator,
             hypervisor=f"QEMU {format_version(info.hypervisor_version)}",
             library=f"libvirt {format_version(info.library_version)}",
@@ -61,7 +64,8 @@ class HostCalls:
     async def survey_qemu(self) -> QemuSurvey:
         survey = await in_thread(partial(survey_qemu, observing.RUNTIME_DIRECTORY))
         restarts = self.client.connection.reconnections
-        return survey._replace(installation=survey.installation + restarts)
+        claimed_mib = await in_thread(self.claimed_memory.read_mib)
+        return survey._replace(installation=survey.installation + restarts + claimed_mib)
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
         sync = partial(cluster.sync, names=names, table=self.networks, owner=self.client.owner)

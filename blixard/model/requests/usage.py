@@ -175,3 +175,4 @@ class GetRecentUsageReply(Value, frozen=True):
 
     host: RecentUsage = RecentUsage()
     vms: tuple[RecentUsage, ...] = ()
+    memory_total_bytes: int = 0

@@ -16,8 +16,7 @@ class QemuLoop:
     """Finds the guests in an outdated QEMU.
 
     :param on_outdated: receives the major QEMU version of each such guest, by UUID.
-    :param on_upgrade: called after the installed QEMU has changed or libvirt has restarted, until
-        a call succeeds.
+    :param on_upgrade: called after the host's facts may have changed, until a call succeeds.
     """
 
     def __init__(

@@ -109,7 +109,9 @@ def build_cluster_load(
     the source would still look busy after a migration, and the target would still look idle.
     """
     hosts = {
-        name: HostLoad(_demand(reply.host), node.cpus, node.memory_mib * MIB)
+        name: HostLoad(
+            _demand(reply.host), node.cpus, reply.memory_total_bytes or node.memory_mib * MIB
+        )
         for name, reply in replies.items()
         if (node := state.nodes.get(name)) is not None
         and node.cpus
