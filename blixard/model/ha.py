@@ -109,9 +109,11 @@ class HostLoss(Value, frozen=True):
     """What would happen if the host of `node` failed now.
 
     `survives` means that the cluster keeps its quorum, and that all `vms` fail over.
+    `vms_without_ha` names the running VMs that would stay down until the host returns.
     """
 
     node: str = ""
     survives: bool = False
     keeps_quorum: bool = False
     vms: tuple[VmHa, ...] = ()
+    vms_without_ha: tuple[str, ...] = ()

@@ -55,6 +55,12 @@ def format_plan(reply: HaPlanReply) -> str:
         for loss in reply.losses
         for vm in loss.vms
     ]
+    rows += [
+        (loss.node, name, "", "", "", "stays down: no high availability")
+        for loss in reply.losses
+        for name in loss.vms_without_ha
+    ]
+    rows.sort(key=lambda row: row[0])
     vms = table(("WITHOUT", "VM", "FAILS OVER TO", "LOSES", "TAKES", "NOTE"), rows) if rows else ""
     verdicts = pairs((f"without {loss.node}:", _verdict(loss)) for loss in reply.losses)
     return f"{vms}\n{verdicts}" if vms else verdicts
@@ -78,10 +84,9 @@ def describe_ended_wait(reply: HaStatusReply, *, dry_run: bool) -> str:
 def _verdict(loss: HostLoss) -> str:
     if not loss.keeps_quorum:
         return "the cluster has no quorum, so no VM fails over"
-    if not loss.vms:
-        return "no VM with high availability is affected"
-    stranded = [vm.name for vm in loss.vms if not vm.target]
-    return f"no failover for {', '.join(stranded)}" if stranded else "every VM fails over"
+    if stranded := [*(vm.name for vm in loss.vms if not vm.target), *loss.vms_without_ha]:
+        return f"no failover for {', '.join(stranded)}"
+    return "every VM fails over" if loss.vms else "no running VM is affected"
 
 
 def _node_row(node: NodeHa) -> tuple[str, ...]:

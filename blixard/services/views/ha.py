@@ -28,6 +28,7 @@ from blixard.state.ha.leases import armed_vms
 from blixard.state.ha.waits import is_awaited
 from blixard.state.liveness import unreachable_since
 from blixard.state.nodes.links import renews_through_peer
+from blixard.state.placement.cordons import is_on
 from blixard.state.scope import ScopedState
 from blixard.state.vm import crashes, detached_volumes
 
@@ -56,7 +57,7 @@ def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
 def host_loss(
     state: ClusterState, node: str, now_ms: int, complete: ClusterState | None = None
 ) -> HostLoss:
-    """Return what would happen to the VMs with high availability if the node's host failed now.
+    """Return what would happen to the node's VMs if the node's host failed now.
 
     :param complete: the state of all tenants, whose hidden VMs compete for capacity too.
     """
@@ -68,11 +69,17 @@ def host_loss(
     blocker = _node_blocker(state, node)
     vms = tuple(_vm_view(state, assignment, blocker, now_ms) for assignment in assignments)
     has_quorum = keeps_quorum(state, node)
+    without_ha = (
+        vm.name
+        for vm in state.vms_on(node)
+        if vm.spec.ha is not HaMode.RESTART and is_on(vm) and not (vm.deleting or vm.drill)
+    )
     return HostLoss(
         node=node,
         survives=has_quorum and all(vm.target for vm in vms),
         keeps_quorum=has_quorum,
         vms=vms,
+        vms_without_ha=tuple(sorted(without_ha)),
     )
 
 

@@ -33,8 +33,8 @@ PLAN = """\
  n1       web  n2             12 s   52 s   -
 
  without n1:  no failover for db
- without n2:  no VM with high availability is affected
- without n3:  no VM with high availability is affected
+ without n2:  no running VM is affected
+ without n3:  no running VM is affected
 """  # noqa: E501
 
 
@@ -102,3 +102,16 @@ def test_vm_status_shows_the_settings_and_the_state(model: HaCluster) -> None:
     rows = dict(details(records.vm(model.vm("db"), model.state)))
     assert rows["ha"] == "restart, max loss 150 s"
     assert rows["ha state"].startswith("unprotected: the newest replica lags by")
+
+
+async def test_plan_names_the_vms_without_high_availability(run: Run, cluster: ApiNode) -> None:
+    model = HaCluster()
+    model.add_vm("web")
+    model.replicate("web", n2=12)
+    model.add_vm("dev", ha=HaMode.NONE)
+    loss = views.host_loss(model.state, "n1", model.now_ms)
+    assert (loss.survives, loss.vms_without_ha) == (True, ("dev",))
+    cluster.answer("PlanHa", r.HaPlanReply(losses=(loss,)))
+    _, output, _ = await run("cluster", "ha", "plan")
+    assert "stays down: no high availability" in output
+    assert output.endswith("without n1:  no failover for dev\n")

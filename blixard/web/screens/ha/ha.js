@@ -97,7 +97,7 @@ function Status({ status, without }) {
     <${FailedHosts} />
     <div class="stats">
       <${Stat} label="Protected VMs" value=${covered} detail="Would fail over now" />
-      <${Stat} label="Not protected" value=${exposed} tone=${exposed ? "warn" : undefined} detail="Have high availability, but cannot use it now" />
+      <${Stat} label="Protection suspended" value=${exposed} tone=${exposed ? "warn" : undefined} detail="Have high availability, but cannot use it now" />
       <${Stat} label="Voters" value=${status.voters} tone=${status.voters < 3 ? "warn" : undefined} detail="Failover needs at least 3" />
     </div>
     <${Card} flush title="VMs with high availability">

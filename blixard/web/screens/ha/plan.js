@@ -9,7 +9,16 @@ import { useChanges } from "../../store/cluster.js";
 /** @param {Schema<"HostLoss">} loss */
 function verdict(loss) {
   if (!loss.keeps_quorum) return html`<${Badge} tone="danger">Quorum is lost<//>`;
-  return loss.survives ? html`<${Badge} tone="ok">Survives<//>` : html`<${Badge} tone="danger">VMs stay down<//>`;
+  if (loss.survives && !loss.vms_without_ha.length) return html`<${Badge} tone="ok">Survives<//>`;
+  return html`<${Badge} tone=${loss.survives ? "warn" : "danger"}>VMs stay down<//>`;
+}
+
+/** @param {Schema<"HostLoss">} loss */
+function outcomes({ vms, vms_without_ha }) {
+  if (!vms.length && !vms_without_ha.length) return html`<span class="muted">No running VM is affected</span>`;
+  const links = vms_without_ha.map((name, index) => html`${index > 0 && ", "}<${VmLink} name=${name} />`);
+  return html`${vms.map(outcome)}
+    ${links.length > 0 && html`<div><span class="text-warn">Down, without high availability:</span> ${links}</div>`}`;
 }
 
 /** @param {Schema<"VmHa">} vm */
@@ -34,12 +43,7 @@ function outcome(vm) {
 const COLUMNS = [
   { id: "host", label: "Without", cell: (loss) => html`<${HostLink} name=${loss.node} />` },
   { id: "verdict", label: "Result", cell: verdict },
-  {
-    id: "vms",
-    label: "Failovers",
-    cell: (loss) =>
-      loss.vms.length ? loss.vms.map(outcome) : html`<span class="muted">No VM with high availability</span>`,
-  },
+  { id: "vms", label: "VMs", cell: outcomes },
 ];
 
 /**

@@ -74,6 +74,9 @@ def info(client: Client, params: dict) -> dict:
     success = "{0} with high availability would survive the loss of {1}".format(
         format_count(len(status["vms"]), "VM"), lost
     )
+    down = sum(len(loss.get("vms_without_ha", ())) for loss in plan["losses"])
+    if down:
+        success += "; {0} without high availability would stay down".format(format_count(down, "VM"))
     return {
         "changed": False,
         "status": status,

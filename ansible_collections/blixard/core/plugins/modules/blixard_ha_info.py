@@ -79,6 +79,10 @@ losses:
       description: The node's VMs with high availability, each as in RV(status.vms).
       type: list
       elements: dict
+    vms_without_ha:
+      description: The names of the node's running VMs without high availability, which would stay down.
+      type: list
+      elements: str
 status:
   description: The current status.
   type: dict
