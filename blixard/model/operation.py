@@ -183,7 +183,8 @@ class PlanRecord(Value, frozen=True):
 
     `deadline_age_ms` is the deadline; 0 for none. The deadline is compared with
     `ClusterState.age_ms`, a counter of elapsed monotonic time, so that a wrong wall clock has no
-    effect. `force` overrides advisory checks, as for a single migration.
+    effect. `force` overrides advisory checks, as for a single migration. `cordoned_at_ms` is when
+    the node of a drain was cordoned, if that was before the drain began.
     """
 
     steps: tuple[StepRecord, ...]
@@ -191,6 +192,7 @@ class PlanRecord(Value, frozen=True):
     unmovable: Unmovable = Unmovable.REFUSE
     deadline_age_ms: int = 0
     force: bool = False
+    cordoned_at_ms: int | UnsetType = UNSET
 
 
 class Progress(Value, frozen=True):

@@ -135,7 +135,7 @@ async def return_(
         bool,
         typer.Option(
             "--all",
-            help="Also migrate back the VMs without a home node that the last drain moved away.",
+            help="Also migrate back the VMs without a home node that the last drains moved away.",
         ),
     ] = False,
     uncordon: Annotated[bool, typer.Option("--uncordon", help="Uncordon the node first.")] = False,

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from blixard.cli.base.progress import format_bar
 from blixard.cli.base.tables import table
 from blixard.model.operation import (
+    ENDED,
     Operation,
     OperationKind,
     OperationState,
@@ -64,12 +65,24 @@ def steps_table(operation: Operation) -> str:
                 _METHOD_TEXTS[step.way],
                 step.target,
                 format_bytes(step.bytes) if step.bytes else "",
-                *((step.state.value,) if operation.id else ()),
+                *((_step_state(operation, step),) if operation.id else ()),
                 step.reason,
             )
             for step in operation.steps
         ),
     )
+
+
+def _step_state(operation: Operation, step: OperationStep) -> str:
+    has_ended = operation.state in ENDED
+    return "cancelled" if has_ended and step.state is StepState.WAITING else step.state.value
+
+
+def format_estimate(operation: Operation) -> str:
+    """Format a dry run's duration as the end of a sentence, or say that it is unknown."""
+    if operation.seconds_left:
+        return f", about {roughly(operation.seconds_left)}"
+    return ", duration unknown (no comparable migration yet)" * bool(operation.progress.bytes_total)
 
 
 def plan_text(operation: Operation) -> str:
@@ -80,7 +93,7 @@ def plan_text(operation: Operation) -> str:
         if operation.progress.bytes_total
         else ""
     )
-    time = f", about {roughly(operation.seconds_left)}" if operation.seconds_left else ""
+    time = format_estimate(operation)
     stay = (
         f"; {_format_vm_count(count_by_migrates[False])} would not"
         if count_by_migrates[False]

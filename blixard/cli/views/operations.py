@@ -190,9 +190,9 @@ def step_line(operation: Operation) -> str:
 
 def dry_run_lines(operation: Operation) -> list[str]:
     """Format the result of a migration's dry run."""
-    total, seconds = operation.progress.bytes_total, operation.seconds_left
+    total = operation.progress.bytes_total
     size = f": {format_bytes(total)}" if total else ""
-    time = f", about {roughly(seconds)}" if seconds else ""
+    time = plan_views.format_estimate(operation)
     head = (
         f"{operation.name} would migrate from {operation.source} to {operation.target}, "
         f"{_METHOD_TEXTS[operation.way]}{size}{time}"

@@ -84,7 +84,7 @@ class NodeCalls(Calls):
         """Start migrating VMs back to a node.
 
         By default, a VM migrates back only if `name` is its home node (the node on which the VM was
-        explicitly placed). If `which` is ALL, the VMs that left during the node's last drain also
+        explicitly placed). If `which` is ALL, the VMs that left during the node's last drains also
         return. VMs that cannot return are listed in the operation's notes, and stay on their
         current node.
 

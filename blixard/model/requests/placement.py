@@ -76,7 +76,7 @@ class Returning(StrEnum):
     """Which VMs migrate back to a node."""
 
     PINNED = "pinned"  # the VMs whose home is this node
-    ALL = "all"  # also the VMs that the node's last drain migrated away
+    ALL = "all"  # also the VMs that the drains of the last maintenance migrated away
 
 
 class ReturnVmsRequest(Value, frozen=True):

@@ -30,6 +30,7 @@ from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Effect
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import is_on
@@ -78,10 +79,9 @@ def plan_drain(
         why = f"{why}: VMs cannot migrate from an unreachable node"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     vms = vms_to_drain(state, node, all_vms=all_vms)
-    node_warnings, notes = _node_findings(state, node, all_vms)
     if not vms:
         cordon = None if node in state.cordons else c.CordonNode(node=node, reason=reason)
-        return BatchPlan(cordon, node_warnings, notes)
+        return BatchPlan(cordon, *_node_findings(state, node, all_vms, []))
     planned_state, steps, blockers = with_planned_migrations(state, vms, drained_node=node), [], []
     reasons: set[str] = set()
     for vm in vms:
@@ -96,6 +96,10 @@ def plan_drain(
     if blockers and unmovable is Unmovable.REFUSE:
         raise _drain_error(node, blockers, reasons)
     drain = build_operation(OperationKind.DRAIN_NODE, steps, options, unmovable)
+    if drain.plan and node in state.cordons and upgrade_is_finished(state):
+        plan = replace(drain.plan, cordoned_at_ms=state.cordons[node].since_ms)
+        drain = replace(drain, plan=plan)
+    node_warnings, notes = _node_findings(state, node, all_vms, steps)
     warnings = (
         *node_warnings,
         *_locked_target_warnings(state, steps),
@@ -109,9 +113,9 @@ def plan_drain(
 
 
 def _node_findings(
-    state: ClusterState, node: str, all_vms: bool
+    state: ClusterState, node: str, all_vms: bool, steps: list[StepRecord]
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the warnings and the notes that do not depend on the targets of the VMs."""
+    """Return the warnings and the notes about the time that the node is out of service."""
     warnings, notes = [], []
     lock = state.maintenance_lock
     if lock is not None and lock.nodes and node not in lock.nodes:
@@ -125,7 +129,7 @@ def _node_findings(
     warnings += replica_warnings.cordon_warnings(state, node)
     notes += replica_warnings.kept_replica_notes(state, node)
     findings = notes if coverage.is_routine_drain(state, node) else warnings
-    findings += coverage.drain_warnings(state, node)
+    findings += coverage.drain_warnings(state, node, {step.vm: step.target for step in steps})
     return tuple(warnings), tuple(notes)
 
 

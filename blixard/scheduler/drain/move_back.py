@@ -5,11 +5,20 @@ A VM's home is the node that the VM returns to after a drain.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationKind, PlannedWay, StepState, Unmovable
+from blixard.model.operation import (
+    OperationKind,
+    OperationRecord,
+    OperationState,
+    PlannedWay,
+    StepState,
+    Unmovable,
+)
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests import Returning
@@ -30,30 +39,48 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.migration.drain import has_failed_over
 from blixard.state.placement.cordons import cordon_message, lift_cordon
 
+REPEAT_WINDOW_MS = 24 * 3600 * 1000
+"""A drain that begins this soon after a cancelled or failed drain continues that maintenance."""
+
 
 def vms_to_return(state: ClusterState, node: str, selection: Returning) -> list[VmRecord]:
     """Return the VMs to migrate back. The VMs whose home is `node` come first.
 
-    With `Returning.ALL`, VMs without a home also return if the node's last drain moved them. Each
+    With `Returning.ALL`, VMs without a home also return if the node's last drains moved them. Each
     record shows the VM as it will be once its pending changes are done.
     """
     by_uuid = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
-    if selection is Returning.ALL:
-        drains = (
-            drain
-            for drain in reversed(state.operations_sorted())
-            if drain.kind is OperationKind.DRAIN_NODE and drain.source == node and drain.ended
-        )
-        last = next(drains, None)
-        since_ms = 0 if last is None else last.created_at_ms
-        for step in () if last is None or last.plan is UNSET else last.plan.steps:
+    for drain in _last_drains(state, node) if selection is Returning.ALL else ():
+        for step in drain.plan.steps if drain.plan else ():
             vm = state.vms.get(step.vm)
             if vm is None or vm.home is not UNSET:
                 continue
-            if step.state is StepState.DONE or has_failed_over(vm, node, since_ms=since_ms):
+            # A migration can complete after its drain has given it up.
+            migration = state.operations.get(step.operation or "")
+            has_migrated = migration is not None and migration.state is OperationState.COMPLETED
+            has_left = step.state is StepState.DONE or has_migrated
+            if has_left or has_failed_over(vm, node, since_ms=drain.created_at_ms):
                 by_uuid[vm.uuid] = vm
     away = (as_settled(vm) for vm in by_uuid.values() if vm.node != node and not vm.deleting)
     return sorted(away, key=lambda vm: (vm.home is UNSET, *hardest_first_key(vm)))
+
+
+def _last_drains(state: ClusterState, node: str) -> Iterator[OperationRecord]:
+    """Yield the drains of the node's latest maintenance, newest first.
+
+    An earlier drain belongs to that maintenance if the node has stayed cordoned since, or if it was
+    an unfinished attempt that was soon repeated. Cancelling a drain also lifts its cordon.
+    """
+    began_ms = None
+    for drain in reversed(state.operations_sorted()):
+        if drain.kind is not OperationKind.DRAIN_NODE or drain.source != node or not drain.ended:
+            continue
+        if began_ms is not None and drain.since_ms < began_ms:
+            is_attempt = drain.state is not OperationState.COMPLETED
+            if not is_attempt or began_ms - drain.since_ms > REPEAT_WINDOW_MS:
+                return
+        yield drain
+        began_ms = (drain.plan and drain.plan.cordoned_at_ms) or drain.created_at_ms
 
 
 def plan_return(

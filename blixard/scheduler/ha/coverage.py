@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from blixard.model.ha import VOTERS_MIN, HaMode, LeaseState
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.ha.brakes import lost_nodes, suggests_network_failure
 from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.placement.replica_warnings import format_vm_names, has_replica_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -58,8 +59,15 @@ def is_routine_drain(state: ClusterState, node: str) -> bool:
     }
 
 
-def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
-    """Yield warnings about how taking a node out of service weakens high availability."""
+def drain_warnings(
+    state: ClusterState, node: str, targets: Mapping[str, str] | None = None
+) -> Iterator[str]:
+    """Yield warnings about how taking a node out of service weakens high availability.
+
+    :param targets: where the drain moves each VM, by UUID. A VM that migrates onto its replica
+        leaves its new replica on the drained node.
+    """
+    targets = targets or {}
     vms = [vm for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART]
     if not vms:
         return
@@ -67,11 +75,11 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
     if uncovered := [
         vm.name
         for vm in vms
-        if has_replica_on(vm, node)
+        if (has_replica_on(vm, node) or uses_replica(state, vm, targets.get(vm.uuid, "")))
         and not any(
             has_replica_on(vm, replica.node) and not unreachable_since(state, replica.node)
             for replica in vm.kept_standbys
-            if replica.node not in out_of_service
+            if replica.node not in {*out_of_service, targets.get(vm.uuid)}
         )
     ]:
         yield (

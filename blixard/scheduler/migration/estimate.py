@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from math import ceil
+from math import ceil, inf
 from statistics import median_low
 from typing import NamedTuple
 
-from blixard.model.operation import MigrationWay, OperationRecord, OperationState
+from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.replicated.records import ImageRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.syntax.sizes import format_bytes
@@ -16,7 +16,9 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 
 SAMPLES = 5
-"""The number of earlier migrations from which a migration's fixed overhead is estimated."""
+"""The number of earlier migrations from which the rate and the fixed overhead are estimated."""
+SAMPLE_BYTES_MIN = 16 * MIB
+"""The rate of a smaller transfer shows how long it took to start, and not the speed of the link."""
 OVERHEAD_SECONDS_MAX = 30.0
 """Upper limit for the overhead, which is the time that a migration does not spend copying.
 
@@ -40,17 +42,19 @@ def memory_bytes(state: ClusterState, operation: OperationRecord) -> int:
 def estimate_migration(
     state: ClusterState, operation: OperationRecord, total_bytes: int
 ) -> MigrationEstimate:
-    """Estimate from the latest completed migration, preferably between the same two nodes."""
+    """Estimate from the latest completed migrations, preferably between the same two nodes."""
     limit = operation.mib_per_second * MIB
     endpoints = {operation.source, operation.target}
     earlier = sorted(
-        filter(_has_usable_rate, state.operations.values()),
+        (old for old in state.operations.values() if _has_usable_rate(old, operation)),
         key=lambda old: ({old.source, old.target} == endpoints, old.since_ms),
         reverse=True,
     )
     if not earlier:
         return MigrationEstimate(limit, -(-total_bytes // limit) if limit else 0)
-    measured_rate = earlier[0].progress.bytes_per_second
+    same_route = [old for old in earlier if {old.source, old.target} == endpoints]
+    rates = (old.progress.bytes_per_second for old in (same_route or earlier)[:SAMPLES])
+    measured_rate = median_low(rates)
     rate = min(measured_rate, limit or measured_rate)
     overhead = median_low(map(_overhead_seconds, earlier[:SAMPLES]))
     return MigrationEstimate(rate, ceil(total_bytes / rate + overhead))
@@ -86,6 +90,13 @@ def _missing_images(state: ClusterState, operation: OperationRecord) -> Iterator
             yield image
 
 
-def _has_usable_rate(migration: OperationRecord) -> bool:
-    """Return whether a past migration provides a usable transfer rate."""
-    return migration.state is OperationState.COMPLETED and migration.progress.bytes_per_second > 0
+def is_representative(progress: Progress) -> bool:
+    """Return whether a transfer has sent enough for its rate to predict anything."""
+    return progress.bytes_per_second > 0 and progress.bytes_done >= SAMPLE_BYTES_MIN
+
+
+def _has_usable_rate(past: OperationRecord, planned: OperationRecord) -> bool:
+    """Return whether a past migration's rate applies. A lower rate limit hides the link's speed."""
+    was_throttled = 0 < past.mib_per_second < (planned.mib_per_second or inf)
+    is_completed = past.state is OperationState.COMPLETED
+    return is_completed and is_representative(past.progress) and not was_throttled

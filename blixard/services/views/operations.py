@@ -39,10 +39,11 @@ def operation_view(record: OperationRecord, state: ClusterState) -> Operation:
     steps = tuple(_step_view(step, state) for step in record.plan.steps)
     progress, seconds_left = _combined_progress(record.plan.steps, steps, state), 0
     if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:
-        rate = progress.bytes_per_second
+        running = (step for step in record.plan.steps if step.state is StepState.RUNNING)
+        transfers = (_step_progress(step, state) for step in running)
         seconds_left = (
-            -(-missing // rate)
-            if rate
+            -(-missing // progress.bytes_per_second)
+            if any(map(migration_estimate.is_representative, transfers))
             else migration_estimate.estimate_migration(state, record, missing).seconds
         )
     return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=seconds_left)

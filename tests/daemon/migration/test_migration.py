@@ -57,7 +57,7 @@ async def test_vm_migrates_to_another_node_and_back(root: Path) -> None:
     endpoint = f"unix://{root}/node1/api.sock"
     async with AsyncClient(endpoint) as client:
         await client.upload_image(disk, "tiny", "1")
-        spec = VmSpec(name="web1", image="tiny:1", vcpus=1, memory_mib=128)
+        spec = VmSpec(name="web1", image="tiny:1", vcpus=1, memory_mib=128, disk_mib=64)
         await client.create_vm(spec, power=Power.RUNNING, on_node="node1")
         await client.wait_vm("web1", [WaitCondition.RUNNING])
 

@@ -298,3 +298,34 @@ def test_drain_avoids_and_names_the_nodes_of_the_maintenance_lock() -> None:
 
     state = replace(state, cordons=HashTrieMap({"b": CordonRecord(node="b")}))
     assert "only node c can take VMs a0, a1" in plan_drain(state, "a", BatchOptions()).warnings[-1]
+
+
+@pytest.mark.parametrize(
+    ("first_result", "hours_between", "stays_cordoned", "returning"),
+    [
+        (OperationState.CANCELLED, 1, False, ["early", "late"]),
+        (OperationState.FAILED, 100, True, ["early", "late"]),
+        (OperationState.COMPLETED, 1, True, ["early", "late"]),
+        (OperationState.COMPLETED, 1, False, ["late"]),
+        (OperationState.CANCELLED, 100, False, ["late"]),
+    ],
+)
+def test_return_covers_all_drains_of_one_maintenance(
+    first_result: OperationState, hours_between: int, stays_cordoned: bool, returning: list[str]
+) -> None:
+    state = drained(with_vms(cluster("a", "b"), {"early": "b", "late": "a"}), "a", early="b")
+    first = replace(state.operations["old"], state=first_result, created_at_ms=10, since_ms=20)
+    if stays_cordoned:
+        cordons = state.cordons.insert("a", CordonRecord(node="a", since_ms=10))
+        state = replace(state, cordons=cordons)
+    planned = plan_drain(replace(state, level=c.FEATURE_LEVEL), "a", BatchOptions()).body.operation
+    second = replace(
+        planned,
+        id="new",
+        state=OperationState.COMPLETED,
+        created_at_ms=hours_between * 3_600_000,
+        plan=replace(planned.plan, steps=(replace(planned.plan.steps[0], state=StepState.DONE),)),
+    )
+    state = with_vms(cluster("a", "b"), {"early": "b", "late": "b"})
+    state = replace(state, operations=HashTrieMap({"old": first, "new": second}))
+    assert sorted(steps(plan_return(state, "a", BatchOptions(), Returning.ALL))) == returning

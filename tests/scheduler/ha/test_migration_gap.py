@@ -16,6 +16,7 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated import commands as c
 from blixard.scheduler.drain.batch import BatchOptions, build_operation
+from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.ha.migration_gap import migration_warnings, plan_warnings
 from tests.scheduler.ha.test_unhealthy_hosts import status
 from tests.support.clusters.ha_model import HaCluster
@@ -72,3 +73,15 @@ def test_drain_names_the_replicated_vms_that_take_too_long() -> None:
     drain = build_operation(OperationKind.DRAIN_NODE, steps, BatchOptions())
     (warning,) = plan_warnings(cluster.state, drain, steps)
     assert warning.endswith("protecting VM a during a migration of more than 90 s")
+
+
+def test_drain_names_the_vm_whose_only_replica_ends_on_the_drained_node() -> None:
+    model = HaCluster()
+    for name, replicas in (("web", "n2"), ("db", "n2 n3")):
+        model.add_vm(name, replicas=replicas)
+        model.replicate(name, **dict.fromkeys(replicas.split(), 1))
+    planned = plan_drain(model.state, "n1", BatchOptions())
+    uncovered = [text for text in (*planned.warnings, *planned.notes) if "does not cover" in text]
+    assert [text.partition(" while")[0] for text in uncovered] == [
+        "high availability does not cover VM web"
+    ]

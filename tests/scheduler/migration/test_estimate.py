@@ -97,3 +97,18 @@ def test_queue_time_is_excluded_from_the_estimate() -> None:
         == 15
     )
     assert estimate_migration(with_history(waited), PLANNED, 0).seconds == OVERHEAD_SECONDS_MAX
+
+
+def test_tiny_or_throttled_migrations_are_no_evidence() -> None:
+    sent = Progress(bytes_total=192 << 10, bytes_done=192 << 10, bytes_per_second=180_000)
+    tiny = replace(completed("1", "a", "b", seconds=20), progress=sent)
+    throttled = replace(completed("2", "a", "b", rate=MIB, seconds=1024), mib_per_second=1)
+    assert estimate_migration(with_history(tiny, throttled), PLANNED, GIB) == MigrationEstimate()
+    known = with_history(tiny, throttled, completed("3", "c", "d"))
+    assert estimate_migration(known, PLANNED, GIB) == MigrationEstimate(100 * MIB, 15)
+
+
+def test_one_slow_migration_does_not_set_the_rate() -> None:
+    slow = completed("3", "a", "b", rate=MIB, seconds=1024)
+    known = with_history(completed("1", "a", "b"), completed("2", "a", "b"), slow)
+    assert estimate_migration(known, PLANNED, GIB).bytes_per_second == 100 * MIB

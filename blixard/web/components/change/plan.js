@@ -76,7 +76,10 @@ function OperationPlan({ operation }) {
     migration && dataPathFact(operation),
     operation.replica && ["Replica", replicaText(operation.replica, source)],
     progress.bytes_total > 0 && ["Data to copy", bytes(progress.bytes_total)],
-    seconds_left > 0 && ["Estimated time", duration(seconds_left)],
+    (seconds_left > 0 || progress.bytes_total > 0) && [
+      "Estimated time",
+      seconds_left > 0 ? duration(seconds_left) : "Unknown: no comparable migration yet",
+    ],
   ];
   return html`
     ${facts.some(Boolean) && html`<${Facts} items=${facts} />`}

@@ -17,7 +17,7 @@ export function isBackupKind({ store }) {
 }
 
 /** @param {Operation} operation */
-export function titleOf({ kind, name, source, volume, store }) {
+export function titleOf({ kind, name, source, target, volume, store }) {
   if (kind === "offsite_copy") return `Copy backups to ${store}`;
   if (kind === "backup_vm") return `Back up ${name}`;
   if (kind === "restore_vm") return `Restore ${name}`;
@@ -25,7 +25,7 @@ export function titleOf({ kind, name, source, volume, store }) {
   if (kind === "drill_backup") return `Drill a backup of ${name}`;
   if (kind === "migrate_vm") return `Migrate ${name}`;
   if (kind === "drain_node") return `Drain ${source || name}`;
-  if (kind === "return_vms") return `Return VMs to ${source || name}`;
+  if (kind === "return_vms") return `Return VMs to ${target}`;
   return "Rebalance the cluster";
 }
 

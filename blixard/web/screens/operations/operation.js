@@ -106,13 +106,18 @@ function Steps({ operation }) {
     if (migration && isRunning(migration)) return html`<${Progress} label=${step.name} ...${progressOf(migration)} />`;
     return html`<span class="muted"><${MessageLines} text=${step.reason} /></span>`;
   };
+  /** @param {Schema<"OperationStep">} step */
+  const stepState = ({ state }) => {
+    if (state === "waiting" && !isRunning(operation)) return "cancelled";
+    return state === "running" ? "in_progress" : state;
+  };
   /** @type {Column<Schema<"OperationStep">>[]} */
   const columns = [
     { id: "name", label: "VM", cell: (step) => html`<${VmLink} name=${step.name} />` },
     {
       id: "state",
       label: "State",
-      cell: (step) => html`<${State} value=${step.state === "running" ? "in_progress" : step.state} />`,
+      cell: (step) => html`<${State} value=${stepState(step)} />`,
     },
     {
       id: "way",

@@ -118,7 +118,7 @@ def _plan_message(operation):
     size, seconds = operation["progress"]["bytes_total"], operation["seconds_left"]
     if size:
         text += ": " + binary_size(size)
-        text += ", about {0} s".format(seconds) if seconds else ""
+        text += ", about {0} s".format(seconds) if seconds else ", duration unknown"
     return text
 
 

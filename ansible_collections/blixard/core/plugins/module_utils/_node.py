@@ -234,7 +234,9 @@ def _estimate_message(operation):
     text = _count_migrations(operation)
     size = sum(step["bytes"] for step in operation["steps"])
     text += ", " + binary_size(size) if size else ""
-    return text + (", about {0} s".format(operation["seconds_left"]) if operation["seconds_left"] else "")
+    if operation["seconds_left"]:
+        return text + ", about {0} s".format(operation["seconds_left"])
+    return text + (", duration unknown" if size else "")
 
 
 def _success_message(operation, verb):

@@ -61,7 +61,7 @@ options:
     description:
       - Which VMs to migrate back with O(state=active).
       - V(pinned) selects the VMs that were explicitly placed on this node. V(all) also selects the
-        VMs that the node's last drain migrated away.
+        VMs that the drains of the node's last maintenance migrated away.
       - A VM that cannot migrate back keeps running on its current node, and the task prints a
         warning.
     type: str

@@ -114,4 +114,4 @@ def test_a_full_home_fails(api, client):
 def test_check_mode_says_that_it_would_move(api, client):
     api.script(MIGRATE, reply({"operation": operation("preparing", id="", seconds_left=0)}))
     result = run(client, True)
-    assert (result["changed"], result["msg"]) == (True, "web1 would migrate from demo1 to demo2: 0.0 KiB")
+    assert (result["changed"], result["msg"]) == (True, "web1 would migrate from demo1 to demo2: 0.0 KiB, duration unknown")

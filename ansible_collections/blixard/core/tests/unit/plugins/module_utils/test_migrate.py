@@ -93,7 +93,7 @@ def test_check_mode_says_how_much_and_how_long(api, client):
     assert result["changed"]
     assert result["msg"] == "web1 would migrate from demo1 to demo2: 1.2 GiB, about 15 s"
     api.script(MIGRATE, reply({"operation": dict(planned, seconds_left=0)}))
-    assert run(client, True)["msg"] == "web1 would migrate from demo1 to demo2: 1.2 GiB"
+    assert run(client, True)["msg"] == "web1 would migrate from demo1 to demo2: 1.2 GiB, duration unknown"
 
 
 def test_check_mode_of_a_vm_that_an_earlier_task_would_make(api, client):
