@@ -110,7 +110,7 @@ def _activate(client, params, check_mode, node):
     if not check_mode:
         result["node"] = _get_node(client, name)
     if operation and check_mode:
-        result["msg"] += "; {0} would migrate back".format(_estimate_message(operation))
+        result["msg"] += "; {0}".format(_estimate_message(operation, " would migrate back"))
     elif operation and not params["wait"]:
         result["msg"] += "; its VMs are migrating back"
     elif operation:
@@ -230,10 +230,11 @@ def _step_line(step):
     return "{0}: {1}".format(text, step["reason"]) if step["reason"] else text
 
 
-def _estimate_message(operation):
+def _estimate_message(operation, verb=""):
     text = _count_migrations(operation)
     size = sum(step["bytes"] for step in operation["steps"])
     text += ", " + binary_size(size) if size else ""
+    text += verb
     if operation["seconds_left"]:
         return text + ", about {0} s".format(operation["seconds_left"])
     return text + (", duration unknown" if size else "")
