@@ -165,3 +165,12 @@ def test_vms_of_the_lost_serving_node_are_failed_over_from_another_node(
     change(lost, "old-disk.delete").locator("[name=confirmation]").fill("replicated")
     confirm(change(lost, "old-disk.delete"))
     expect(lost.get_by_role("table", name="Old disks")).to_have_count(0)
+
+
+def test_host_lists_the_space_of_its_disks(ui: Ui, cluster: WebCluster) -> None:
+    start_vm(cluster, "measured", "n2")
+    page = ui.open("/hosts/n2/disks", user="operator")
+    disk = row(page, "Disk space", "measured")
+    expect(disk).to_contain_text("Root disk")
+    expect(disk).not_to_contain_text("Unknown")
+    assert_accessible(page)
