@@ -9,7 +9,12 @@ const KINDS = { root_disk: "Root disk", volume: "Volume", snapshot: "Snapshot", 
 
 /** @type {Column<Schema<"DiskSpace">>[]} */
 const COLUMNS = [
-  { id: "vm", label: "VM", sort: (entry) => entry.vm, cell: (entry) => entry.vm && html`<${VmLink} name=${entry.vm} />` },
+  {
+    id: "vm",
+    label: "VM",
+    sort: (entry) => entry.vm,
+    cell: (entry) => entry.vm && html`<${VmLink} name=${entry.vm} />`,
+  },
   { id: "data", label: "Data", sort: (entry) => entry.kind, cell: (entry) => `${KINDS[entry.kind]} ${entry.name}` },
   { id: "pool", label: "Pool", wide: true, sort: (entry) => entry.pool, cell: (entry) => entry.pool },
   {
