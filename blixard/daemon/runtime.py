@@ -26,7 +26,11 @@ from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.diagnostics import DiagnosticsCollector
-from blixard.daemon.host.link_probing import dedicated_migration_address, make_probe
+from blixard.daemon.host.link_probing import (
+    dedicated_migration_address,
+    make_probe,
+    passes_full_segment,
+)
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.host_monitor import HostMonitor
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
@@ -468,6 +472,7 @@ class NodeRuntime:
             node=self.node_ctx.node,
             state=lambda: self.node.state,
             probe=make_probe(),
+            passes_full_segment=passes_full_segment,
             call_peer=self.peers.call_peer,
             on_change=self.health_loop.set_links,
         )

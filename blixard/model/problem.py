@@ -24,6 +24,7 @@ HOST_CHECKS = (
     "scratch",
     "socket",
     "sr-iov",
+    "stp",
     "watchdog",
 )
 """The checks of ``blixard doctor`` whose findings become the problem ``host_check_failed``."""
@@ -50,6 +51,7 @@ class ProblemKind(StrEnum):
     POLICY_UNUSABLE = "policy_unusable"
     NODE_UNREACHABLE = "node_unreachable"
     LINK_DOWN = "link_down"
+    LINK_LOSES_PACKETS = "link_loses_packets"
     LINK_DROPS_LARGE_PACKETS = "link_drops_large_packets"
     NODE_UNHEALTHY = "node_unhealthy"
     NODE_NOT_READY = "node_not_ready"

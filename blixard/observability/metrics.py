@@ -282,7 +282,7 @@ class NodeMetrics:
         self.link_faults = gauge(
             "blixard_node_link_fault",
             "1 for each faulty link from this node to an address of a peer. The role is preferred, "
-            "standby or migration, and the fault is down or large_packets.",
+            "standby or migration, and the fault is down, loss or large_packets.",
             ("peer", "address", "role", "fault"),
         )
         self.devices = gauge(

@@ -13,6 +13,7 @@ _CHECK_NAMES: dict[str, str] = {
     ProblemKind.QUORUM_DEPENDS_ON_RELAY: "quorum",
     ProblemKind.CLOCK_SKEW: "clocks",
     ProblemKind.LINK_DOWN: "links",
+    ProblemKind.LINK_LOSES_PACKETS: "links",
     ProblemKind.LINK_DROPS_LARGE_PACKETS: "links",
     ProblemKind.RAID_DEGRADED: "raid",
     ProblemKind.BOND_DEGRADED: "bond",

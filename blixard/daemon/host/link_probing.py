@@ -29,6 +29,18 @@ def make_probe() -> Probe:
     return probe
 
 
+async def measure_loss(address: str) -> int:
+    """The function with which `AddressSelector` compares the addresses of a node."""
+    work = partial(LinkProber().measure_loss, address)
+    return await run_abandonable(work, undo=lambda _: None, name="loss probes")
+
+
+async def passes_full_segment(address: str) -> bool:
+    """The function for `LinkPorts.passes_full_segment`."""
+    work = partial(LinkProber().passes_full_segment, address)
+    return await run_abandonable(work, undo=lambda _: None, name="segment probe")
+
+
 def dedicated_migration_address(settings: Settings) -> str:
     """Return the value for `NodeHealth.migration_address`, or '' without a migration network."""
     address = settings.migration.bind_address

@@ -24,6 +24,7 @@ from blixard.consensus.core.messages import Message
 from blixard.consensus.raft.no_network import NoNetwork
 from blixard.consensus.raft.ports import LogPosition, Network
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
+from blixard.daemon.host.link_probing import measure_loss
 from blixard.daemon.host.member_address import member_address, watch_address_changes
 from blixard.daemon.images.sharing import DisabledMover, ImageSharing
 from blixard.daemon.images.transport import refuse_image_request
@@ -151,6 +152,7 @@ class PeerConnections:
                 on_refusal=self._count_refusal,
                 is_relayed=self._is_relayed,
                 has_recent_join=self._has_recent_join,
+                measure_loss=measure_loss,
             ),
             incarnation=self._incarnation,
             address=self.address,
@@ -298,6 +300,11 @@ class PeerConnections:
             "received a new address for a node", member=self._name_of(member), address=address
         )
         self.grpc_network.record_address(member, address)
+
+    async def open_migration_port(self) -> int:
+        """Start listening for migrations, and return the port. An idle listener stops again."""
+        await self.tunnels.prestart()
+        return parse_bind_address(self._node.settings.migration.bind_address)[1]
 
     def changed_addresses(self) -> Mapping[int, str]:
         """Return, by member ID, the peers' new addresses that are not yet in the members table."""

@@ -153,7 +153,7 @@ def update_health_gauges(metrics: Metrics, health: NodeHealth) -> None:
     metrics.node.unhealthy.labels("data_disk").set(bool(health.data_disk))
     metrics.node.link_faults.clear()
     for link in health.link_faults or ():
-        fault = "large_packets" if link.lost_bytes else "down"
+        fault = "down" if link.is_down else "large_packets" if link.lost_bytes else "loss"
         metrics.node.link_faults.labels(link.peer, link.address, link.role, fault).set(1)
 
 

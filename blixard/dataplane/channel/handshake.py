@@ -24,6 +24,8 @@ CONNECT_SECONDS = 3.0
 """A peer is considered unreachable if connecting to it takes longer than this."""
 HANDSHAKE_SECONDS = 10.0
 _DEAD_PEER_SECONDS = 20
+LINK_PROBE = b"blixard link probe"
+"""Begins a connection that only tests whether a full-size segment arrives."""
 _SUBJECT_BYTES = 32
 _BBR = b"bbr"  # on a lossy path, many times faster than the default congestion control
 
@@ -73,6 +75,15 @@ def dial(
     except BaseException:
         connection.close()
         raise
+
+
+def is_link_probe(tcp_socket: socket.socket) -> bool:
+    """Return whether an accepted connection begins with `LINK_PROBE`. Consumes no data.
+
+    :raises OSError: if the peer sends nothing in time.
+    """
+    tcp_socket.settimeout(HANDSHAKE_SECONDS)
+    return tcp_socket.recv(len(LINK_PROBE), socket.MSG_PEEK) == LINK_PROBE
 
 
 def accept(tcp_socket: socket.socket, context: ssl.SSLContext) -> tuple[ssl.SSLSocket, bytes, str]:

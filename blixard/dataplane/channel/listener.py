@@ -89,6 +89,9 @@ class Listener:
 
     def _authenticate(self, tcp_socket: socket.socket) -> tuple[SocketLink, str] | None:
         try:
+            if handshake.is_link_probe(tcp_socket):
+                tcp_socket.close()
+                return None
             connection, ticket, subject = handshake.accept(tcp_socket, self.contexts.server)
         except OSError:
             tcp_socket.close()

@@ -1,32 +1,44 @@
 """Probes the links to other hosts with small and full-size packets. Every function blocks.
 
 The probes are ICMP echo requests that may not be fragmented. The peer's kernel answers them, so
-they cost its daemon nothing. A firewall may drop ICMP, or only the daemon's port, so a TCP
-connection has the last word on whether a link is down.
+they cost its daemon nothing. Firewalls and switches may treat ICMP differently from data, so a
+lost echo only raises a suspicion. TCP decides whether a link is down, loses packets, or drops
+large packets.
 """
 
 from __future__ import annotations
 
 import errno
+import fcntl
 import ipaddress
 import os
 import selectors
 import socket
 import struct
+import termios
 import time
 from collections.abc import Collection, Iterable, Mapping
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 from blixard.config.formats import parse_bind_address
+from blixard.dataplane.channel.handshake import LINK_PROBE
 
 ECHO_ATTEMPTS = 3
 ECHO_SECONDS = 0.4
 """The wait for the replies to each attempt. A later reply still counts in the next attempt."""
 CONNECT_SECONDS = 2.3
 """Long enough for TCP to repeat a lost packet."""
+LOSS_HANDSHAKES = 40
+LOSS_SECONDS = 0.5
+"""The wait after the last handshake of a loss measurement has begun."""
+SEGMENT_SECONDS = 0.8
+"""Long enough for TCP to send a segment three times."""
 RESOLVE_SECONDS = 60.0
 
+_HANDSHAKE_GAP_SECONDS = 0.005
+_SYN_TIMEOUT_SECONDS = 1.0
+"""TCP repeats an unanswered SYN after this time (RFC 6298)."""
 _SMALL_BYTES = 80
 _ECHO_HEADER = struct.Struct("!BBHI")
 _PMTUDISC_DO = 2
@@ -52,10 +64,15 @@ _FAMILIES = {
 
 
 class ProbeResult(NamedTuple):
-    """`lost_bytes` is the size of the full-size packets if only they were lost, and otherwise 0."""
+    """The state of one link.
+
+    :param lost_bytes: the size of the full-size echoes if only they were lost, and otherwise 0.
+    :param loss_percent: the share of TCP handshakes without an answer.
+    """
 
     is_up: bool = True
     lost_bytes: int = 0
+    loss_percent: int = 0
 
 
 class _Endpoint(NamedTuple):
@@ -64,11 +81,22 @@ class _Endpoint(NamedTuple):
     port: int
 
 
+class _Misses(NamedTuple):
+    """How many probes of each kind were sent in vain before the first answer."""
+
+    small_echoes: int = 0
+    large_echoes: int = 0
+    handshakes: int = 0
+
+
 class LinkProber:
-    """Remembers the results of DNS."""
+    """Remembers the results of DNS, and which links need a loss measurement."""
 
     def __init__(self) -> None:
         self._endpoints: dict[str, tuple[float, _Endpoint | None]] = {}
+        self._lossy: set[str] = set()
+        self._harmless: dict[str, _Misses] = {}
+        """Misses after which no loss was measured. A filter causes the same ones in each round."""
 
     def probe(
         self, addresses: Iterable[str], check_ports: Collection[str]
@@ -84,13 +112,65 @@ class LinkProber:
             for address, endpoint in endpoints.items()
             if address in check_ports or address not in echoes
         }
-        silent = doubtful.keys() - _answering_ports(doubtful)
+        answers = _handshakes(doubtful, count=1, wait_seconds=CONNECT_SECONDS)
+        misses = {address: echo.misses() for address, echo in echoes.items()}
+        for address, (seconds,) in answers.items():
+            if repeats := int(seconds / _SYN_TIMEOUT_SECONDS):
+                misses[address] = misses.get(address, _Misses())._replace(handshakes=repeats)
+        losses = self._measure_suspects(endpoints, misses)
         return {
             address: ProbeResult(is_up=False)
-            if address in silent
-            else ProbeResult(lost_bytes=echoes.get(address, 0))
+            if address in doubtful and address not in answers and address not in losses
+            else ProbeResult(
+                lost_bytes=echoes[address].lost_bytes if address in echoes else 0,
+                loss_percent=losses.get(address, 0),
+            )
             for address in endpoints
         }
+
+    def measure_loss(self, address: str) -> int:
+        """Return the percentage of unanswered handshakes. Loopback and unknown hosts have 0."""
+        endpoint = self._resolve(address)
+        return _losses({address: endpoint}).get(address, 100) if endpoint else 0
+
+    def passes_full_segment(self, address: str) -> bool:
+        """Return whether a listener for data channels receives a TCP segment of the full size.
+
+        The cluster port is no test, because it limits the size of its segments.
+        """
+        if (endpoint := self._resolve(address)) is None:
+            return True
+        try:
+            with _new_connection(endpoint) as connection:
+                connection.settimeout(CONNECT_SECONDS)
+                connection.connect((endpoint.host, endpoint.port))
+                size = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG)
+                connection.sendall(LINK_PROBE.ljust(size))
+                connection.settimeout(SEGMENT_SECONDS)
+                with suppress(TimeoutError):
+                    connection.recv(1)
+                return not any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))
+        except OSError as error:  # The listener resets the connection once it has the segment.
+            return isinstance(error, ConnectionResetError)
+
+    def _measure_suspects(
+        self, endpoints: Mapping[str, _Endpoint], misses: Mapping[str, _Misses]
+    ) -> dict[str, int]:
+        """Return the loss of each link that has missed a probe, or was lossy in its last round."""
+        suspects = {
+            address: endpoint
+            for address, endpoint in endpoints.items()
+            if address in self._lossy
+            or misses.get(address, _Misses()) not in {_Misses(), self._harmless.get(address)}
+        }
+        losses = _losses(suspects)
+        for address in suspects:
+            if losses.get(address):
+                self._lossy.add(address)
+            else:
+                self._lossy.discard(address)
+                self._harmless[address] = misses.get(address, _Misses())
+        return losses
 
     def _resolve(self, address: str) -> _Endpoint | None:
         due_at, endpoint = self._endpoints.get(address, (0.0, None))
@@ -120,9 +200,19 @@ class _Echo:
         self.mtu = self.socket.getsockopt(family.level, family.mtu_option)
         overhead = family.header_bytes + _ECHO_HEADER.size
         self.unanswered = {size: os.urandom(size - overhead) for size in (_SMALL_BYTES, self.mtu)}
+        self._sent = dict.fromkeys(self.unanswered, 0)
+
+    @property
+    def lost_bytes(self) -> int:
+        """The value for `ProbeResult.lost_bytes`."""
+        return self.mtu if list(self.unanswered) == [self.mtu] else 0
+
+    def misses(self) -> _Misses:
+        return _Misses(*(sent - (size not in self.unanswered) for size, sent in self._sent.items()))
 
     def send(self) -> None:
-        for payload in self.unanswered.values():
+        for size, payload in self.unanswered.items():
+            self._sent[size] += 1
             packet = _ECHO_HEADER.pack(self._family.echo_request, 0, 0, 0) + payload
             with suppress(OSError):  # no route, or an error that an earlier packet has caused
                 self.socket.send(packet[:2] + _checksum(packet) + packet[4:])
@@ -144,8 +234,8 @@ def _checksum(packet: bytes) -> bytes:
     return (-int.from_bytes(packet + bytes(len(packet) % 2)) % 0xFFFF).to_bytes(2)
 
 
-def _echo(endpoints: Mapping[str, _Endpoint]) -> dict[str, int]:
-    """Return `ProbeResult.lost_bytes` for each address whose host has answered."""
+def _echo(endpoints: Mapping[str, _Endpoint]) -> dict[str, _Echo]:
+    """Return the finished echoes of each address whose host has answered."""
     echoes = {}
     with ExitStack() as stack:
         selector = stack.enter_context(selectors.PollSelector())
@@ -163,33 +253,66 @@ def _echo(endpoints: Mapping[str, _Endpoint]) -> dict[str, int]:
                     if not key.data.unanswered:
                         selector.unregister(key.fileobj)
     return {
-        address: echo.mtu if _SMALL_BYTES not in echo.unanswered and echo.unanswered else 0
+        address: echo
         for address, echo in echoes.items()
         if _SMALL_BYTES not in echo.unanswered or echo.mtu not in echo.unanswered
     }
 
 
-def _answering_ports(endpoints: Mapping[str, _Endpoint]) -> set[str]:
-    """Return the addresses that accept or refuse a connection. Both prove that the link works."""
-    answering, deadline = set(), time.monotonic() + CONNECT_SECONDS
+def _losses(endpoints: Mapping[str, _Endpoint]) -> dict[str, int]:
+    """Return `ProbeResult.loss_percent` for each address that has answered at all.
+
+    The measurement ends before TCP repeats a SYN. The peer's kernel answers, so a busy daemon does
+    not look like a lossy link.
+    """
+    answers = _handshakes(endpoints, count=LOSS_HANDSHAKES, wait_seconds=LOSS_SECONDS)
+    return {
+        address: 100 * (LOSS_HANDSHAKES - len(times)) // LOSS_HANDSHAKES
+        for address, times in answers.items()
+    }
+
+
+def _new_connection(endpoint: _Endpoint) -> socket.socket:
+    connection = socket.socket(endpoint.family)
+    # The kernel then holds back the handshake's last packet, and sends a reset instead. Otherwise
+    # the peer's daemon would log a caller without a certificate.
+    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+    return connection
+
+
+def _handshakes(
+    endpoints: Mapping[str, _Endpoint], *, count: int, wait_seconds: float
+) -> dict[str, list[float]]:
+    """Begin `count` connections to each address, and return the seconds until each answer.
+
+    An accepted and a refused connection both prove that the link works.
+    """
+    answers: dict[str, list[float]] = {}
     with ExitStack() as stack:
         selector = stack.enter_context(selectors.PollSelector())
-        for address, endpoint in endpoints.items():
-            with suppress(OSError):  # The host lacks this IP version.
-                connection = stack.enter_context(socket.socket(endpoint.family))
-                connection.setblocking(False)
-                # The kernel then holds back the handshake's last packet, and sends a reset instead.
-                # Otherwise the peer's daemon would log a caller without a certificate.
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
-                connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
-                if connection.connect_ex((endpoint.host, endpoint.port)) == errno.EINPROGRESS:
-                    selector.register(connection, selectors.EVENT_WRITE, (address, connection))
-        while selector.get_map() and (left := deadline - time.monotonic()) > 0:
-            for key, _ in selector.select(left):
-                address, connection = key.data
-                selector.unregister(connection)
-                error = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-                connection.close()
-                if error in {0, errno.ECONNREFUSED}:
-                    answering.add(address)
-    return answering
+
+        def collect(deadline: float) -> None:
+            # Poll once more after the deadline, in case this thread was delayed.
+            while selector.get_map() and (ready := selector.select(deadline - time.monotonic())):
+                for key, _ in ready:
+                    address, connection, began_at = key.data
+                    selector.unregister(connection)
+                    error = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                    connection.close()
+                    if error in {0, errno.ECONNREFUSED}:
+                        answers.setdefault(address, []).append(time.monotonic() - began_at)
+
+        for _ in range(count if endpoints else 0):
+            began_at = time.monotonic()
+            for address, endpoint in endpoints.items():
+                with suppress(OSError):  # The host lacks this IP version.
+                    connection = stack.enter_context(_new_connection(endpoint))
+                    connection.setblocking(False)
+                    if connection.connect_ex((endpoint.host, endpoint.port)) == errno.EINPROGRESS:
+                        data = address, connection, began_at
+                        selector.register(connection, selectors.EVENT_WRITE, data)
+            collect(next_at := began_at + _HANDSHAKE_GAP_SECONDS)
+            time.sleep(max(next_at - time.monotonic(), 0))
+        collect(time.monotonic() + wait_seconds)
+    return answers

@@ -10,6 +10,8 @@ from blixard.model.base import Value
 
 FLAPPING_LOSSES = 2
 """An uplink is *flapping* if it was lost this often without a long stable period in between."""
+LOSSY_PERCENT = 10
+"""A link is *lossy* if this share of its probes gets no answer: about 5% loss in each direction."""
 
 
 class LinkRole(StrEnum):
@@ -24,13 +26,20 @@ class LinkFault(Value, frozen=True):
     """A node's probes of one address of a peer are lost.
 
     :param address: the ``HOST:PORT`` of the peer.
-    :param lost_bytes: the size of the lost packets, if small packets still pass. 0 if none pass.
+    :param lost_bytes: the size of the lost packets, if only large packets are lost.
+    :param loss_percent: the share of the probes that get no answer, if the link is lossy.
     """
 
     peer: str
     address: str
     role: LinkRole
     lost_bytes: int = 0
+    loss_percent: int | UnsetType = UNSET
+
+    @property
+    def is_down(self) -> bool:
+        """Whether no packets pass."""
+        return not (self.lost_bytes or self.loss_percent)
 
 
 class BridgeLink(Value, frozen=True):

@@ -31,9 +31,14 @@ class ListProblemsReply(Value, frozen=True):
 
 
 class GetNodeObservationsRequest(Value, frozen=True):
-    """With `probed_node`, the reply says only whether that member answers the called node."""
+    """With `probed_node`, the reply says only whether that member answers the called node.
+
+    With `open_migration_port`, the node starts its listener for migrations, so that the caller can
+    probe it. The reply then has only that port.
+    """
 
     probed_node: str = ""
+    open_migration_port: bool = False
 
 
 class FailedCheck(Value, frozen=True):
@@ -122,6 +127,7 @@ class NodeObservations(Value, frozen=True):
     log_disk: str = ""
     trash: tuple[TrashEntry, ...] = ()
     reaches_probed_node: bool = False
+    migration_port: int = 0
 
 
 class GetNodeDiagnosticsRequest(Value, frozen=True):

@@ -10,14 +10,17 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
+from msgspec import UNSET
+
 from blixard.hypervisor.host.link_probes import ProbeResult
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.health import LinkFault, LinkRole
 from blixard.model.requests import GetNodeObservationsRequest, HealthCheckRequest, NodeObservations
 from blixard.reconcile.host import links
-from blixard.reconcile.host.links import Link, LinkHistory, PeerLinks
+from blixard.reconcile.host.links import Link, LinkHistory, LossHistory, PeerLinks
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_since
 from blixard.state.nodes.health import health_of
 
@@ -31,11 +34,13 @@ HELPERS_MAX = 3
 """How many voters are asked whether they reach such a peer."""
 VOTER_PORT_SECONDS, PORT_SECONDS = 60.0, 600.0
 """The interval between two checks of a port whose host answers."""
+SEGMENT_CHECK_SECONDS = 600.0
+"""The interval between two TCP checks of a link that loses large echoes, but carries TCP."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class LinkPorts:
-    """The dependencies of `LinkLoop`. `probe` has the parameters of `LinkProber.probe`.
+    """The dependencies of `LinkLoop`. `probe` and `passes_full_segment` are those of `LinkProber`.
 
     `on_change` receives the faulty links and the cut peers.
     """
@@ -43,6 +48,7 @@ class LinkPorts:
     node: str
     state: Callable[[], ClusterState]
     probe: Callable[[Collection[str], Collection[str]], Awaitable[Mapping[str, ProbeResult]]]
+    passes_full_segment: Callable[[str], Awaitable[bool]]
     call_peer: Callable[[str, Value], Awaitable[Value]]
     on_change: Callable[[tuple[LinkFault, ...], tuple[str, ...]], None]
 
@@ -54,6 +60,9 @@ class LinkLoop:
         self._ports = ports
         self._last_in_turn = ports.node  # Each node begins elsewhere, which spreads the probes.
         self._port_due_at: dict[str, float] = {}
+        self._segment_due_at: dict[str, float] = {}
+        faults = health_of(ports.state(), ports.node).link_faults or ()
+        self._losses = LossHistory({f.address: f.loss_percent for f in faults if f.loss_percent})
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -93,11 +102,40 @@ class LinkLoop:
                 interval = VOTER_PORT_SECONDS if peer in constant else PORT_SECONDS
                 self._port_due_at[address] = now + interval
         results = await self._ports.probe(owners, check_ports) if owners else {}
+        judged = await asyncio.gather(*(self._judge(owners[a], a, r) for a, r in results.items()))
+        results = dict(zip(results, judged, strict=True))
         faults = {peer: _faults(peer, found, results) for peer, found in by_peer.items()}
         silent = [peer for peer, found in by_peer.items() if _is_silent(found, faults[peer])]
         verdicts = await asyncio.gather(*(self._examine(peer, faults[peer]) for peer in silent))
         measured = {peer: PeerLinks(found) for peer, found in faults.items()}
         return measured | dict(zip(silent, verdicts, strict=True))
+
+    async def _judge(self, peer: str, address: str, result: ProbeResult) -> ProbeResult:
+        """Reduce a result to the one fault that is to be reported, if any."""
+        percent = self._losses.record(address, result.loss_percent)
+        if not result.is_up:
+            return result
+        if not upgrade_is_finished(self._ports.state()):
+            return ProbeResult()  # The last release knows neither loss nor the TCP check.
+        if percent:
+            return ProbeResult(loss_percent=percent)
+        if result.lost_bytes and await self._drops_full_segments(peer, address):
+            return ProbeResult(lost_bytes=result.lost_bytes)
+        return ProbeResult()
+
+    async def _drops_full_segments(self, peer: str, address: str) -> bool:
+        """Test the link as a migration would use it. TCP may pass although large echoes do not."""
+        now = asyncio.get_running_loop().time()
+        if peer not in self._ports.state().nodes or now < self._segment_due_at.get(address, now):
+            return False  # A witness receives no full-size segments.
+        request = GetNodeObservationsRequest(open_migration_port=True)
+        reply = await self._call(peer, request, INDIRECT_SECONDS)
+        if not isinstance(reply, NodeObservations):
+            return False
+        host = address.rpartition(":")[0]
+        if passes := await self._ports.passes_full_segment(f"{host}:{reply.migration_port}"):
+            self._segment_due_at[address] = now + SEGMENT_CHECK_SECONDS
+        return not passes
 
     async def _examine(self, peer: str, faults: tuple[LinkFault, ...]) -> PeerLinks:
         """Tell a cut link from a host that is down, and from a firewall that drops the probes."""
@@ -135,7 +173,7 @@ def _faults(
     peer: str, peer_links: list[Link], results: Mapping[str, ProbeResult]
 ) -> tuple[LinkFault, ...]:
     return tuple(
-        LinkFault(peer=peer, address=link.address, role=link.role, lost_bytes=result.lost_bytes)
+        LinkFault(peer, link.address, link.role, result.lost_bytes, result.loss_percent or UNSET)
         for link in peer_links
         if (result := results.get(link.address, ProbeResult())) != ProbeResult()
     )
@@ -143,6 +181,6 @@ def _faults(
 
 def _is_silent(peer_links: list[Link], faults: tuple[LinkFault, ...]) -> bool:
     """Return whether all cluster addresses of a peer are down."""
-    down = {fault.address for fault in faults if not fault.lost_bytes}
+    down = {fault.address for fault in faults if fault.is_down}
     cluster = {link.address for link in peer_links if link.role is not LinkRole.MIGRATION}
     return bool(cluster) and cluster <= down

@@ -6,7 +6,7 @@ from bisect import bisect_right
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from blixard.model.replicated.health import LinkFault, LinkRole
+from blixard.model.replicated.health import LOSSY_PERCENT, LinkFault, LinkRole
 from blixard.model.replicated.members import MemberRole
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -17,6 +17,10 @@ ROTATING_PEERS = 2
 """How many further peers a round probes in turn. Its cost then does not grow with the cluster."""
 SUSPECTS_MAX = 8
 """The rotation pauses at this many suspects, which bounds the report when a switch fails."""
+CLEAN_ROUNDS = 12
+"""A lossy link counts as repaired after this many rounds in a row without any loss."""
+LOSS_CHANGE_PERCENT = 30
+"""A smaller change is within the error of a measurement, and is not worth a new report."""
 
 
 class Link(NamedTuple):
@@ -65,6 +69,29 @@ def next_in_turn(peers: Collection[str], last: str) -> list[str]:
     return (names[first:] + names[:first])[:ROTATING_PEERS]
 
 
+class LossHistory:
+    """Turns the loss of each round, which varies by chance, into a figure that rarely changes."""
+
+    def __init__(self, recorded: Mapping[str, int]) -> None:
+        self._percent = dict(recorded)
+        self._rounds_left = dict.fromkeys(recorded, CLEAN_ROUNDS)
+
+    def record(self, address: str, percent: int) -> int:
+        """Record a round, and return the loss to report, or 0 if the link is not lossy."""
+        if address not in self._percent:
+            if percent >= LOSSY_PERCENT:
+                self._percent[address], self._rounds_left[address] = percent, 1
+        elif percent:
+            self._rounds_left[address] = CLEAN_ROUNDS
+            if abs(percent - self._percent[address]) >= LOSS_CHANGE_PERCENT:
+                self._percent[address] = max(percent, LOSSY_PERCENT)
+        else:
+            self._rounds_left[address] -= 1
+            if not self._rounds_left[address]:
+                del self._percent[address], self._rounds_left[address]
+        return self._percent.get(address, 0)
+
+
 class LinkHistory:
     """Accepts a peer's result once two rounds in a row have had it, so one loss changes nothing."""
 
@@ -81,7 +108,7 @@ class LinkHistory:
     def down_addresses(self) -> set[str]:
         """Return the addresses that were down in their last round."""
         faults = (fault for found in self._latest.values() for fault in found.faults)
-        return {fault.address for fault in faults if not fault.lost_bytes}
+        return {fault.address for fault in faults if fault.is_down}
 
     def record(self, results: Mapping[str, PeerLinks], members: Collection[str]) -> None:
         """Record a round, and forget the peers that are no longer members."""

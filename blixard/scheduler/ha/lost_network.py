@@ -48,7 +48,7 @@ def has_lost_shared_cable(state: ClusterState, node: str) -> bool:
     Such a guest can neither migrate nor exit. Without a standby link, the host would be fenced.
     """
     faults = link_faults(state, node)
-    down = {f.peer for f in faults if f.role is LinkRole.PREFERRED and not f.lost_bytes}
+    down = {f.peer for f in faults if f.role is LinkRole.PREFERRED and f.is_down}
     peers = {voter.name for voter in state.voters() if not unreachable_since(state, voter.name)}
     if state.ha_disarmed or not down or peers - down - {node}:
         return False

@@ -72,6 +72,9 @@ class PeerConnections(Protocol):
     def transport_status(self) -> TransportStatusReply:
         """Return the status of the transports that this node uses to call other nodes."""
 
+    async def open_migration_port(self) -> int:
+        """Start listening for migrations, and return the port. An idle listener stops again."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class UiUrls:

@@ -1,9 +1,9 @@
-"""Finds the links between nodes that are down, or that drop large packets. Pure."""
+"""Finds the links between nodes that are down, lose packets, or drop large packets. Pure."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from blixard.model.problem import Problem, ProblemKind, Severity
 from blixard.model.replicated.health import LinkFault
@@ -18,7 +18,7 @@ _FaultsByPeer = dict[str, list[LinkFault]]
 def down(facts: Facts) -> Iterator[Problem]:
     """Report the links that pass no packets."""
     duplicates = {problem.node: problem for problem in _duplicate_addresses(facts)}
-    for node, by_peer in _by_likely_cause(facts, drops_only_large=False):
+    for node, by_peer in _by_likely_cause(facts, lambda fault: fault.is_down):
         duplicates.pop(node, None)  # A subject has one problem of each kind.
         cut = [peer for peer in by_peer if links.is_cut(facts.state, node, peer)]
         effect = f"; {node} has no other link to {join_names(cut)}" if cut else ""
@@ -54,9 +54,25 @@ def _duplicate_addresses(facts: Facts) -> Iterator[Problem]:
                 )
 
 
+def lossy(facts: Facts) -> Iterator[Problem]:
+    """Report the links that lose a part of their packets, whatever their size."""
+    for node, by_peer in _by_likely_cause(facts, lambda fault: bool(fault.loss_percent)):
+        percent = max(fault.loss_percent or 0 for faults in by_peer.values() for fault in faults)
+        yield Problem(
+            kind=ProblemKind.LINK_LOSES_PACKETS,
+            subject=f"node/{node}",
+            severity=Severity.WARNING,
+            summary=f"{_name(node, by_peer)} loses packets at {_addresses(by_peer)}",
+            detail=f"up to {percent}% of these probes get no answer: {_probes(node, by_peer)}",
+            remedy=f"check the cables, the transceivers, and the error counters and load of the "
+            f"switch ports between {node} and {join_names(by_peer)}",
+            node=node,
+        )
+
+
 def dropping_large_packets(facts: Facts) -> Iterator[Problem]:
     """Report the links that pass small packets, but not those of the hosts' MTU."""
-    for node, by_peer in _by_likely_cause(facts, drops_only_large=True):
+    for node, by_peer in _by_likely_cause(facts, lambda fault: bool(fault.lost_bytes)):
         size = max(fault.lost_bytes for faults in by_peer.values() for fault in faults)
         yield Problem(
             kind=ProblemKind.LINK_DROPS_LARGE_PACKETS,
@@ -71,7 +87,7 @@ def dropping_large_packets(facts: Facts) -> Iterator[Problem]:
 
 
 def _by_likely_cause(
-    facts: Facts, *, drops_only_large: bool
+    facts: Facts, is_relevant: Callable[[LinkFault], bool]
 ) -> Iterator[tuple[str, _FaultsByPeer]]:
     """Assign each link to its end with more faulty links, so that one cable is one problem."""
     state = facts.state
@@ -80,7 +96,7 @@ def _by_likely_cause(
         for fault in links.link_faults(state, node):
             peer = fault.peer
             is_up = not unreachable_since(state, peer) or links.is_cut(state, node, peer)
-            if is_up and bool(fault.lost_bytes) == drops_only_large:
+            if is_up and is_relevant(fault):
                 graph[node][peer].append(fault)
                 graph[peer][node].append(fault)
     while graph:

@@ -75,6 +75,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     nodes.not_joined,
     nodes.unhealthy,
     links.down,
+    links.lossy,
     links.dropping_large_packets,
     nodes.low_disks,
     nodes.low_memory,

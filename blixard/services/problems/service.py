@@ -90,6 +90,9 @@ class ProblemService:
         if request.probed_node:
             reaches = await is_reachable(ctx.node_ctx, request.probed_node)
             return r.NodeObservations(reaches_probed_node=reaches)
+        if request.open_migration_port:
+            port = await ctx.node_ctx.cluster_ports.peers.open_migration_port()
+            return r.NodeObservations(migration_port=port)
         return await self._observer.observe(ctx.node_ctx, self._readiness())
 
     async def problems_for_metrics(self, node_ctx: NodeContext) -> tuple[Problem, ...]:

@@ -11,6 +11,7 @@ from itertools import combinations
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.health import LinkFault
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_since
 from blixard.state.nodes.health import health_of
 
@@ -63,11 +64,11 @@ def migration_link_blocker(state: ClusterState, source: str, target: str) -> str
     if not (state.health and (fault := _migration_fault(state, source, target))):
         return ""
     link = f"the link from node {source} to node {target} at {fault.address}"
-    if not fault.lost_bytes:
+    if fault.is_down:
         return f"{link} is down"
-    # If only one direction fails, the hosts have different MTUs, and TCP uses the smaller one.
-    reverse = _migration_fault(state, target, source)
-    return f"{link} drops large packets" if reverse else ""
+    # Nodes of the last release report lost echoes without confirming the loss with TCP.
+    is_confirmed = fault.lost_bytes and upgrade_is_finished(state)
+    return f"{link} drops large packets" if is_confirmed else ""
 
 
 def _migration_fault(state: ClusterState, source: str, target: str) -> LinkFault | None:
@@ -80,4 +81,5 @@ def _migration_fault(state: ClusterState, source: str, target: str) -> LinkFault
     for address in state.members[target].addresses:
         if (fault := faults.get(address)) is None or fault.lost_bytes:
             return fault
-    return faults.get(state.members[target].address)
+    fallbacks = (faults[address] for address in state.members[target].addresses)
+    return min(fallbacks, key=lambda fault: fault.is_down, default=None)

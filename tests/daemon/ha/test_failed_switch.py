@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Mapping
+from typing import Any
 
 import pytest
 
@@ -96,6 +97,14 @@ async def call_all_nodes(cluster: SwitchedCluster) -> None:
             assert (await client.transport_status(name)).name == name
 
 
+async def until_preferred_addresses_are_used(cluster: SwitchedCluster) -> None:
+    async def uses_preferred_addresses() -> bool:
+        await call_all_nodes(cluster)
+        return not any([await standby_addresses_in_use(cluster, name) for name in cluster.names])
+
+    await until(uses_preferred_addresses, poll_seconds=2.0)
+
+
 @pytest.mark.parametrize(
     ("switch", "transport"),
     [(FIRST, "grpc"), (FIRST, "quic"), (SECOND, "grpc")],
@@ -121,14 +130,7 @@ async def test_switch_that_is_off_for_five_minutes_fences_no_guest(
         await until_problem_mentions(cluster, f"is down at {subnet}.")
 
         cluster.repair()
-
-        async def uses_preferred_addresses() -> bool:
-            await call_all_nodes(cluster)
-            return not any(
-                [await standby_addresses_in_use(cluster, name) for name in cluster.names]
-            )
-
-        await until(uses_preferred_addresses, poll_seconds=2.0)
+        await until_preferred_addresses_are_used(cluster)
         await until_protected(cluster, nodes)
         assert_no_guest_was_fenced(cluster)
 
@@ -152,6 +154,54 @@ async def test_switch_that_drops_jumbo_frames_fences_no_guest(transport: str) ->
         status = await cluster.clients["n1"].ha_status()
         assert {vm.name: vm.node for vm in status.vms} == nodes
         await until_problem_mentions(cluster, "large packets")
+
+
+async def test_only_the_switch_that_drops_large_tcp_segments_is_reported() -> None:
+    async with switched_cluster(mtu=9000) as cluster:
+        cluster.drop_large_pings(FIRST)
+        cluster.drop_large_packets(SECOND)
+
+        async def large_packet_problems() -> str:
+            problems = (await cluster.clients["n1"].problems()).problems
+            return " ".join(p.summary for p in problems if p.kind == "link_drops_large_packets")
+
+        summaries = await until(
+            large_packet_problems,
+            holds=lambda text: all(cluster.ip(name, SECOND) in text for name in cluster.names),
+            poll_seconds=1.0,
+        )
+        assert not any(cluster.ip(name, FIRST) in summaries for name in cluster.names)
+
+
+@pytest.mark.parametrize("percent", [15, 30, 50])
+async def test_lossy_switch_causes_at_most_one_election_in_five_minutes(percent: int) -> None:
+    async with switched_cluster() as cluster:
+        nodes = await create_guests(cluster)
+        events_before = {name: len(daemon.events) for name, daemon in cluster.daemons.items()}
+
+        def events(text: str) -> list[Any]:
+            return [
+                event
+                for name, daemon in cluster.daemons.items()
+                for event in daemon.events[events_before[name] :]
+                if event["event"].startswith(text)
+            ]
+
+        cluster.lose_packets(FIRST, percent)
+        await asyncio.sleep(OUTAGE_SECONDS)
+
+        elections = {event["term"] for event in events("leader_changed") if event["leader"]}
+        switches = events("switched to another address")
+        print(f"{percent}% loss: {len(elections)} elections, {len(switches)} address changes")
+        assert len(elections) <= 1
+        assert not events("returned to a preferred address")
+        assert_no_guest_was_fenced(cluster)
+        await until_protected(cluster, nodes)
+        problems = (await cluster.clients["n1"].problems()).problems
+        assert {p.kind for p in problems if p.kind.startswith("link")} == {"link_loses_packets"}
+
+        cluster.repair()
+        await until_preferred_addresses_are_used(cluster)
 
 
 async def test_nodes_restart_without_quorum_while_the_first_switch_is_off() -> None:

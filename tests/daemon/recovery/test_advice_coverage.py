@@ -47,6 +47,7 @@ WITHOUT_COMMANDS = {
     "image_damaged",
     "link_down",
     "link_drops_large_packets",
+    "link_loses_packets",
     "log_disk_slow",
     "pool_unsafe_for_ha",
     "quorum_depends_on_relay",

@@ -144,3 +144,11 @@ def test_silent_or_closed_port_is_unreachable(monkeypatch: pytest.MonkeyPatch) -
         address = silent.getsockname()
     with pytest.raises(PeerUnreachableError, match="cannot connect to n1"):
         dial(*address, peer(1), subject=IMAGE, ticket=bytes(32), context=contexts(2).client)
+
+
+def test_link_probe_is_closed_without_a_refusal(n1: EchoNode) -> None:
+    with socket.create_connection(n1.address) as probe:
+        probe.sendall(handshake.LINK_PROBE.ljust(1460))
+        with pytest.raises(ConnectionResetError):
+            probe.recv(1)
+    n1.assert_refuses(3, IMAGE, n1.tickets.issue(peer(2), IMAGE), RefusalReason.STOLEN)

@@ -50,6 +50,7 @@ class Link:
 @pytest.fixture(params=[4, 6])
 def link(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Link]:
     monkeypatch.setattr(link_probes, "CONNECT_SECONDS", 1.2)
+    monkeypatch.setattr(link_probes, "SEGMENT_SECONDS", 0.3)
     with nat_network() as net:
         yield Link(net, request.param)
 
@@ -87,6 +88,33 @@ def test_listener_does_not_see_the_check_of_its_port(link: Link) -> None:
         listener.setblocking(False)
         # The kernel completes the handshake if a busy machine delays the probe by 200 ms.
         assert sum(is_unnoticed() for _ in range(5)) >= 3
+
+
+def test_loss_is_measured_with_tcp_and_not_with_echoes(link: Link) -> None:
+    assert link.probe() == UP  # Neighbour discovery must not be lost.
+    link.drop("meta l4proto { icmp, ipv6-icmp } numgen inc mod 3 0")
+    assert link.probe() == UP
+    link.drop("iifname port1 meta l4proto { icmp, ipv6-icmp } numgen inc mod 3 0")
+    run(link.switch, "nft add rule bridge t f tcp flags == syn numgen inc mod 4 0 drop")
+    assert link.probe().loss_percent == 25
+
+
+@pytest.mark.parametrize(
+    ("rules", "passes"),
+    [
+        (["meta l4proto { icmp, ipv6-icmp } meta length > 512 drop"], True),
+        (["tcp flags syn tcp option maxseg size set 1300", "meta length > 1400 drop"], True),
+        (["meta length > 1400 drop"], False),
+    ],
+    ids=["ping filter", "clamped tunnel", "wrong MTU"],
+)
+def test_tcp_may_pass_where_large_echoes_do_not(link: Link, rules: list[str], passes: bool) -> None:
+    for rule in rules:
+        run(link.switch, f"nft add rule bridge t f {rule}")
+    with link.far.entered():
+        listener = socket.create_server(("", 7002), family=socket.AF_INET6, dualstack_ipv6=True)
+    with listener, link.near.entered():
+        assert LinkProber().passes_full_segment(link.address) is passes
 
 
 def test_loopback_is_no_link() -> None:

@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.ha import HaState
-from blixard.model.replicated.commands import NoteSilence
+from blixard.model.replicated.commands import OLDEST_SERVED_LEVEL, NoteSilence
 from blixard.model.replicated.health import LinkFault, LinkRole
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.links import down
+from blixard.state.nodes.links import migration_link_blocker
 from tests.reconcile.host.test_link_loop import Site
 from tests.scheduler.ha.test_unhealthy_hosts import status
 from tests.services.problems.world import World
@@ -58,11 +59,16 @@ def test_migration_can_use_a_standby_link(site: Site) -> None:
     assert "at a-n2:1 is down" in refusal(site)
 
 
-def test_only_a_loss_of_large_packets_in_both_directions_prevents_a_migration(site: Site) -> None:
+def test_only_a_confirmed_loss_of_large_packets_prevents_a_migration(site: Site) -> None:
     report(site, "n1", "a-n2:1", lost_bytes=9000)
-    assert not refusal(site)
-    report(site, "n2", "a-n1:1", lost_bytes=9000)
     assert "at a-n2:1 drops large packets" in refusal(site)
+    assert not migration_link_blocker(replace(site.state, level=OLDEST_SERVED_LEVEL), "n1", "n2")
+
+
+def test_lossy_link_prevents_no_migration(site: Site) -> None:
+    lossy = LinkFault("n2", "b-n2:1", LinkRole.STANDBY, loss_percent=30)
+    site.report_health("n1", link_faults=(LinkFault("n2", "a-n2:1", LinkRole.PREFERRED), lossy))
+    assert not refusal(site)
 
 
 def test_one_cable_is_one_problem(site: Site) -> None:

@@ -66,6 +66,7 @@ PERIODIC_CHECKS = {
     "iommu": "iommu",
     "kvm_device": "kvm-device",
     "native_tls": "migration",
+    "networks": "stp",
     "qemu": "qemu qemu-img",
     "scratch_space": "scratch",
     "sockets": "socket",

@@ -240,8 +240,8 @@ def lose_probes(mtu: int, **spec: Any) -> Step:
     return lose_from_n1
 
 
-def fail_link(lost_bytes: int) -> Step:
-    fault = LinkFault("n2", "10.0.1.2:7002", LinkRole.STANDBY, lost_bytes)
+def fail_link(lost_bytes: int, **loss: int) -> Step:
+    fault = LinkFault("n2", "10.0.1.2:7002", LinkRole.STANDBY, lost_bytes, **loss)
     return put("health", "n1", NodeHealth(link_faults=(fault,)))
 
 
@@ -313,6 +313,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("node_unreachable", "node/n2", "join the host again", [recover_on_n1]),
     ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
     ("link_down", "node/n1", "between n1 and n2", [fail_link(0)]),
+    ("link_loses_packets", "node/n1", "error counters", [fail_link(0, loss_percent=30)]),
     ("link_drops_large_packets", "node/n1", "on that link to 9000", [fail_link(9000)]),
     ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),
     ("node_disk_low", "node/n2", "unused list --node n2",

@@ -41,6 +41,9 @@ class NoPeers:
     def set_peer_address(self, member: int, address: str) -> None:
         pass
 
+    async def open_migration_port(self) -> NoReturn:
+        raise BlixardError(Code.UNAVAILABLE, "this node has no listeners")
+
     def transport_status(self) -> NoReturn:
         raise BlixardError(Code.UNSUPPORTED, "this node calls no others")
 

@@ -62,6 +62,14 @@ class SwitchedCluster:
         """Drop the frames on a switch that exceed the standard Ethernet size."""
         self._drop(switch, "meta length gt 1520")
 
+    def drop_large_pings(self, switch: int) -> None:
+        """Drop the echo requests above 512 bytes, as some switches do as a protection."""
+        self._drop(switch, "icmp type echo-request ip length gt 512")
+
+    def lose_packets(self, switch: int, percent: int) -> None:
+        """Drop a random part of the packets on a switch, in each direction."""
+        self._drop(switch, f"numgen random mod 100 < {percent}")
+
     def cut(self, switch: int, a: str, b: str) -> None:
         """Drop the packets between two hosts on a switch."""
         self._drop(switch, f"iifname {a}-{switch} oifname {b}-{switch}")

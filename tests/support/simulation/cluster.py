@@ -116,6 +116,9 @@ class SimulatedCluster(OperatedCluster):
             await asyncio.sleep(ECHO_ATTEMPTS * ECHO_SECONDS + CONNECT_SECONDS)
         return results
 
+    async def _passes_full_segment(self, address: str) -> bool:
+        return not self.network.drops_jumbo_frames
+
     def _new_engine(self, *args: Any, options: Options, **more: Any) -> RaftEngine:
         return RaftEngine(
             *args,
@@ -139,6 +142,7 @@ class SimulatedCluster(OperatedCluster):
             "daemon.wiring.PeerConnections": lambda node, *more: Peers(host(), node, more[-1]),
             "daemon.wiring.make_backend": make_backend,
             "daemon.runtime.make_probe": lambda: partial(self._probe_links, host()),
+            "daemon.runtime.passes_full_segment": self._passes_full_segment,
             "daemon.cluster.engines.RaftEngine": self._new_engine,
             "daemon.host.facts.boot_id": lambda: host().boot_id,
             "daemon.host.facts.host_names": lambda: ("localhost",),

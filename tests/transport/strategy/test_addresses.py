@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Awaitable, Callable
 from functools import wraps
 from typing import Any, cast
 
+from blixard.hypervisor.host.link_probes import LOSS_HANDSHAKES
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.address_book import AddressBook
@@ -26,15 +28,29 @@ class Peer:
         self.standby: tuple[str, ...] = (SECOND, THIRD)
         self.down: set[str] = set()
         self.busy_until = 0.0
+        self.loss: dict[str, int] = {}
+        """The percentage of the packets that each address loses in each direction."""
+        self.random = random.Random(1)
         self.probed: list[str] = []
         self.switches: list[tuple[str, bool]] = []
         self.book = AddressBook(lambda _: FIRST, lambda _: self.standby)
         self.selector = AddressSelector(
-            self.book, lambda _, address: cast(Endpoint, _Endpoint(self, address)), name_of=str
+            self.book,
+            lambda _, address: cast(Endpoint, _Endpoint(self, address)),
+            name_of=str,
+            measure_loss=self._measure_loss,
         )
         self.selector.on_switch.append(
             lambda member, has_failed: self.switches.append((self.book.find(member), has_failed))
         )
+
+    def loses_round_trip(self, address: str) -> bool:
+        return any(100 * self.random.random() < self.loss.get(address, 0) for _ in range(2))
+
+    async def _measure_loss(self, address: str) -> int:
+        lost = sum(self.loses_round_trip(address) for _ in range(LOSS_HANDSHAKES))
+        await asyncio.sleep(0.7 if lost else 0.2)
+        return 100 if address in self.down else 100 * lost // LOSS_HANDSHAKES
 
     async def use_for(self, seconds: float) -> str:
         """Send heartbeats for this long, and return the address in use at the end."""
@@ -56,6 +72,8 @@ class _Endpoint:
             raise BlixardError(Code.DEADLINE_EXCEEDED, "no answer")
         # The preferred address is the slowest.
         delay = 0.05 if self._address == FIRST else 0.001
+        while peer.loses_round_trip(self._address) and delay < options["timeout"]:
+            delay = 2 * delay + 0.2  # TCP's retransmissions
         await asyncio.sleep(max(0.0, peer.busy_until - asyncio.get_running_loop().time()) + delay)
         return request
 
@@ -114,6 +132,37 @@ async def test_flapping_address_causes_one_switch(peer: Peer) -> None:
         peer.down = set()
         await peer.use_for(RETURN_SECONDS - 5)
     assert peer.switches == [(SECOND, True)]
+
+
+@in_virtual_time
+async def test_lossy_address_is_left_once_and_used_again_after_its_repair(peer: Peer) -> None:
+    for percent in (15, 30, 50):
+        peer.switches.clear()
+        peer.loss = {FIRST: percent}
+        assert await peer.use_for(30) == SECOND
+        await peer.use_for(270)
+        assert peer.switches == [(SECOND, True)]
+        peer.loss = {}
+        assert await peer.use_for(6 * RETURN_SECONDS) == FIRST
+
+
+@in_virtual_time
+async def test_recurring_loss_lengthens_the_wait_for_a_return(peer: Peer) -> None:
+    for _ in range(8):
+        peer.loss = {FIRST: 15}
+        await peer.use_for(30)
+        peer.loss = {}
+        await peer.use_for(3 * RETURN_SECONDS)
+    assert peer.switches.count((SECOND, True)) <= 3
+
+
+@in_virtual_time
+async def test_lossy_address_is_left_only_for_a_better_one(peer: Peer) -> None:
+    peer.loss, peer.down = {FIRST: 8, SECOND: 15}, {THIRD}
+    assert await peer.use_for(120) == FIRST
+    assert peer.switches == []
+    peer.loss[FIRST], peer.down = 15, set()
+    assert await peer.use_for(30) == THIRD
 
 
 @in_virtual_time

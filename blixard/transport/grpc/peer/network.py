@@ -37,7 +37,7 @@ from blixard.transport.grpc.peer.server import PeerServer
 from blixard.transport.grpc.peer.stream import GrpcPeerStreams
 from blixard.transport.limits import Limits
 from blixard.transport.peer_streams import PeerStreams, StreamHandler
-from blixard.transport.strategy.addresses import AddressSelector
+from blixard.transport.strategy.addresses import AddressSelector, MeasureLoss
 
 _CALLS_END_SECONDS = 5.0
 TRANSPORT_NAME = "peer"
@@ -58,6 +58,7 @@ class PeerCallbacks:
     - `name`: a node's name, for logs.
     - `is_relayed`: whether this node or the given node has a relay.
     - `has_recent_join`: whether a host has just joined, and so has tested this node's port.
+    - `measure_loss`: see `AddressSelector`.
     - `on_refusal`: called for each refused caller, with a reason from
       `blixard.transport.admission`. Feeds the metric ``blixard_peers_refused_total``.
     """
@@ -69,6 +70,7 @@ class PeerCallbacks:
     on_refusal: Callable[[str], None] = lambda reason: None
     is_relayed: Callable[[int], bool] = lambda member: False
     has_recent_join: Callable[[], bool] = lambda: False
+    measure_loss: MeasureLoss | None = None
 
 
 def _log_failure(error: BaseException) -> None:
@@ -101,7 +103,9 @@ class PeerNetwork:
         self._on_failure = on_failure
         self._has_recent_join = peers.has_recent_join
         self.addresses = AddressBook(peers.address, peers.standby_addresses)
-        self.selector = AddressSelector(self.addresses, self._endpoint_at, name_of=peers.name)
+        self.selector = AddressSelector(
+            self.addresses, self._endpoint_at, name_of=peers.name, measure_loss=peers.measure_loss
+        )
         self._channels = Channels(
             identity,
             incarnation=incarnation,

@@ -21,7 +21,7 @@ NODE_KINDS = frozenset(
     "vm_nic_disconnected vm_device_unavailable vm_disk_lost vm_rolled_back volume_lost".split()
 )
 """The kinds of problems that count if they are on the node."""
-PATH_KINDS = frozenset(["link_down", "link_drops_large_packets", "network_path_down", "relay_unreachable"])
+PATH_KINDS = frozenset(["link_down", "link_loses_packets", "link_drops_large_packets", "network_path_down", "relay_unreachable"])
 PROTECTION_KINDS = frozenset(["replication_lagging", "replica_damaged", "ha_vm_unprotected", "ha_vm_down", "pool_degraded"])
 """These problems can last for as long as the node is cordoned."""
 SIDE_EFFECT_KINDS = PATH_KINDS | {"node_disk_low"}
