@@ -217,6 +217,8 @@ class NetworkFacts:
     """The prerequisites of VM networks.
 
     `bridges` maps each network to its bridge. `missing` lists the networks whose bridge is absent.
+    `bridge_faults` has ``CAUSE: REMEDY`` for each bridge that cuts its guests off.
+    `stp_bridges` are the guests' bridges that run STP. `degraded` describes bonds and RAID arrays.
     """
 
     dnsmasq: str = ""
@@ -225,6 +227,10 @@ class NetworkFacts:
     bridges: Mapping[str, str] = field(default_factory=dict)
     missing: tuple[str, ...] = ()
     gateway: tuple[Finding, ...] = ()
+    bridge_faults: Mapping[str, str] = field(default_factory=dict)
+    is_firewall_unreadable: bool = False
+    stp_bridges: tuple[str, ...] = ()
+    degraded: tuple[Finding, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)

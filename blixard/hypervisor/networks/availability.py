@@ -44,7 +44,7 @@ def unavailable_networks(table: NetworkTable) -> dict[str, str]:
         except BlixardError as error:
             problems[name] = error.message
         if table.uplinks and (bridge := table.host_bridge(name)) and not problems[name]:
-            problems[name] = table.uplinks.problem(bridge)
+            problems[name] = table.uplinks.unavailability(bridge)
     problems |= _firewall_problems(table, [name for name in problems if not problems[name]])
     return {name: problem for name, problem in sorted(problems.items()) if problem}
 
@@ -102,15 +102,8 @@ def _firewall_problems(table: NetworkTable, names: list[str]) -> dict[str, str]:
             bridges[name] = table.host_bridge(name)
         elif not record.spec.trunk:  # The forward chains do not see frames with a VLAN tag.
             bridges[name] = links.bridge_name(record.number)
-    try:
-        chains = bridge_filter.dropping_chains(set(bridges.values()))
-    except (BlixardError, OSError, ValueError, LookupError):  # an unreadable ruleset proves nothing
-        return {}
-    return {
-        name: bridge_filter.describe(bridge, chains[bridge])
-        for name, bridge in bridges.items()
-        if bridge in chains
-    }
+    problems = bridge_filter.problems(set(bridges.values())) or {}
+    return {name: problems[bridge] for name, bridge in bridges.items() if bridge in problems}
 
 
 def _plain_bridge_problem(bridge: str) -> str:

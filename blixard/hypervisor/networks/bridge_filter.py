@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from blixard.hypervisor.networks.tools import run
+from blixard.model.errors import BlixardError
 
 _FILTERS_BRIDGES = Path("/proc/sys/net/bridge/bridge-nf-call-iptables")
 _INTERFACE_KEYS = ("iif", "oif", "iifname", "oifname")
@@ -66,6 +67,18 @@ class _Table:
                         return _Outcome.RETURNS
                     may_return = True
         return _Outcome.RETURNS
+
+
+def problems(bridges: Collection[str]) -> dict[str, str] | None:
+    """Return ``CAUSE: REMEDY`` for each bridge that is cut off. This call blocks.
+
+    The result is None if the ruleset cannot be read, which proves nothing.
+    """
+    try:
+        chains = dropping_chains(bridges)
+    except (BlixardError, OSError, ValueError, LookupError):
+        return None
+    return {bridge: describe(bridge, chain) for bridge, chain in chains.items()}
 
 
 def dropping_chains(bridges: Collection[str]) -> dict[str, Chain]:

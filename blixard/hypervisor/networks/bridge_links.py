@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 from blixard.hypervisor.networks.bonds import degraded_bond
+from blixard.hypervisor.networks.host_links import bridge_uplinks, with_lower_devices
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.hypervisor.networks.uplinks import is_uplink
 from blixard.model.problem import BOND_CHECK, MTU_CHECK
 from blixard.model.replicated.health import BridgeLink
 
@@ -21,11 +20,10 @@ def bridge_links(
 
     @cache
     def describe(bridge: Path) -> BridgeLink:
-        uplinks = [interfaces / port.name for port in (bridge / "brif").iterdir()]
-        uplinks = sorted(filter(is_uplink, uplinks))
+        uplinks = bridge_uplinks(bridge)
         # A bridge whose MTU was set keeps that MTU, even if an uplink has a smaller one.
         mtu = min(int((device / "mtu").read_text()) for device in (bridge, *uplinks))
-        devices = (device for uplink in uplinks for device in _with_lower_devices(uplink))
+        devices = (device for uplink in uplinks for device in with_lower_devices(uplink))
         bond = next(filter(None, map(degraded_bond, devices)), None)
         return BridgeLink(
             mtu=0 if MTU_CHECK in table.ignored_checks else mtu,
@@ -34,14 +32,7 @@ def bridge_links(
 
     links = {}
     for name in table.names:
-        if bridge := table.host_bridge(name):
-            with suppress(OSError):  # The network is unavailable.
+        if (bridge := table.host_bridge(name)) and (interfaces / bridge / "brif").is_dir():
+            with suppress(OSError):  # A device was just deleted.
                 links[name] = describe(interfaces / bridge)
     return links
-
-
-def _with_lower_devices(device: Path) -> Iterator[Path]:
-    """Yield a device and those that carry it, such as the bond below a VLAN device."""
-    yield device
-    for lower in device.glob("lower_*"):
-        yield from _with_lower_devices(device.parent / lower.name.removeprefix("lower_"))

@@ -6,13 +6,16 @@ import re
 import socket
 import subprocess
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
 
+from blixard.cli.doctor.networks import check_networks, network_facts
+from blixard.config.loader import load
 from blixard.hypervisor.networks import availability
 from blixard.hypervisor.networks.table import ClusterNetwork, ClusterNetworks, NetworkTable
+from tests.cli.doctor.test_checks import GOOD
 from tests.hypervisor.networks.test_links import RED, ip
 from tests.support.network.nat import Host, missing_prerequisite, nat_network
 
@@ -105,6 +108,20 @@ def test_a_dropping_chain_is_reported_with_a_remedy_that_works(site: Site, rules
     (remedy,) = re.findall("on the bridge br0: run '(.*)'", site.problem())
     site.run(remedy)
     assert site.can_connect() and not site.problem()
+
+
+def test_doctor_finds_a_dropping_chain_without_a_daemon(site: Site, tmp_path: Path) -> None:
+    (tmp_path / "class/net/br0/bridge").mkdir(parents=True)
+    settings = load(None, {}, {"networks": "lan=br0"}).settings
+
+    def remedy() -> str:
+        with site.host.entered():
+            facts = replace(GOOD, networks=network_facts(settings, tmp_path / "class/net"))
+        return next(f.remedy for f in check_networks(facts) if f.check == "network-lan")
+
+    site.run(DOCKER)
+    site.run(*re.findall("run '(.*)'", remedy()))
+    assert site.can_connect() and not remedy()
 
 
 @pytest.mark.parametrize("rules", PASSING)

@@ -104,3 +104,15 @@ def test_guests_and_tunnels_lose_their_network_with_the_carrier(host: Host) -> N
     host.ip("link set peth1 down", "link set peth2 down")
     wait_until(lambda: all(map(tunnel_problem, devices)), "all devices are down")
     assert host.lost_uplinks() == ["lan"]
+
+
+def test_an_uplink_that_stp_is_opening_is_unavailable_but_not_lost(host: Host) -> None:
+    host.plug("eth1")
+    assert not host.problem()
+    host.ip("link set br1 type bridge stp_state 1 forward_delay 3000", "link set peth1 down")
+    state = host.interfaces / "eth1/brport/state"
+    wait_until(lambda: state.read_text() == "0\n", "eth1 is disabled")
+    assert host.lost_uplinks() == ["lan"]
+    host.ip("link set peth1 up")
+    wait_until(lambda: not host.lost_uplinks(), "eth1 has a carrier")
+    assert host.problem().startswith("STP has not opened the uplink")

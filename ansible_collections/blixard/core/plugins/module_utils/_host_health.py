@@ -11,10 +11,9 @@ import subprocess
 from pathlib import Path
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._host_links import BondPort, BridgePort, bond_ports, bridge_uplinks, has_carrier, is_up
 
 SYSTEMCTL_SECONDS = 60
-_IFF_UP = 0x1
-_PORT_DISABLED = "0"  # BR_STATE_DISABLED. A port that STP blocks is a working spare.
 _TRANSIENT_LINK = re.compile(r"bx[a-z]\d+|veth.*|v[be]-.*|macvtap.*")
 """The devices of Blixard's networks, of containers and of guests, which come and go with their users."""
 
@@ -34,18 +33,16 @@ def inspect(sys=Path("/sys")):
 def _links(directory):
     """Describe bridges and bonds by their ports, whose names can change in a boot."""
     for link in _children(directory):
-        if not _is_permanent(link) or not int(_read(link / "flags") or "0", 16) & _IFF_UP:
+        if not _is_permanent(link) or not is_up(link):
             continue
         if (link / "bridge").is_dir():
-            ports = [directory / port.name for port in _children(link / "brif")]
-            working = [port for port in ports if _is_permanent(port) and _works_in_bridge(port)]
+            working = [port for port, state in bridge_uplinks(link).items() if _is_permanent(port) and state is not BridgePort.DOWN]
         elif (link / "bonding").is_dir():
-            members = [directory / name for name in _read(link / "bonding/slaves").split()]
-            working = [member for member in members if _works_in_bond(member, link)]
+            working = [port for port, state in bond_ports(link).items() if state is BondPort.WORKING]
         elif (link / "master").exists() or not ((link / "device").exists() or any(link.glob("lower_*"))):
             continue
         else:
-            working = [link] if _has_carrier(link) else []
+            working = [link] if has_carrier(link) else []
         if working:
             yield from _describe_link(link, working)
 
@@ -64,21 +61,6 @@ def _describe_link(link, working):
 def _is_permanent(link):
     # A virtual function leaves the host when a guest gets it.
     return not (_TRANSIENT_LINK.fullmatch(link.name) or (link / "tun_flags").exists() or (link / "device/physfn").exists())
-
-
-def _has_carrier(link):
-    return _read(link / "carrier") == "1"
-
-
-def _works_in_bridge(port):
-    return _has_carrier(port) and _read(port / "brport/state") != _PORT_DISABLED
-
-
-def _works_in_bond(member, bond):
-    """With LACP, a member outside the active aggregator has a carrier, but carries no traffic."""
-    aggregator = _read(bond / "bonding/ad_aggregator")
-    is_aggregated = not aggregator or _read(member / "bonding_slave/ad_aggregator_id") == aggregator
-    return _has_carrier(member) and _read(member / "bonding_slave/mii_status") == "up" and is_aggregated
 
 
 def _arrays(directory):
