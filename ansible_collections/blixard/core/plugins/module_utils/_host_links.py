@@ -122,7 +122,7 @@ def with_lower_devices(device: Path) -> Iterator[Path]:
     """Yield a device and those that carry it, such as the bond below a VLAN device."""
     yield device
     for lower in device.glob("lower_*"):
-        yield from with_lower_devices(device.parent / lower.name.removeprefix("lower_"))
+        yield from with_lower_devices(device.parent / lower.name.partition("_")[2])
 
 
 def _read(path: Path) -> str:
