@@ -130,14 +130,19 @@ async def test_loss_is_not_reported_to_nodes_of_the_last_release() -> None:
     assert not site.faults
 
 
-@pytest.mark.parametrize("passes_tcp", [True, False])
-async def test_lost_large_echoes_are_a_fault_only_if_tcp_fails_too(passes_tcp: bool) -> None:
+@pytest.mark.parametrize(
+    ("passes_tcp", "interval", "checks"), [(True, 600, 1), (True, 0, 4), (False, 600, 4)]
+)
+async def test_lost_large_echoes_are_a_fault_only_if_tcp_fails_too(
+    monkeypatch: pytest.MonkeyPatch, passes_tcp: bool, interval: int, checks: int
+) -> None:
+    monkeypatch.setattr(link_loop, "SEGMENT_CHECK_SECONDS", interval)
     site = Site()
     site.passes_tcp = passes_tcp
     site.results = lambda _: {"a-n2:1": ProbeResult(lost_bytes=9000)}
     await site.measure(4)
     assert site.reports == ([] if passes_tcp else [(["a-n2:1"], ())])
-    assert site.tcp_checks == ["a-n2:4"] * (1 if passes_tcp else 4)
+    assert site.tcp_checks == ["a-n2:4"] * checks
 
 
 async def test_cost_of_a_round_does_not_grow_with_100_agents() -> None:

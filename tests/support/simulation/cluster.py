@@ -109,7 +109,8 @@ class SimulatedCluster(OperatedCluster):
 
         def probe(host: str) -> ProbeResult:
             drops = self.network.drops_jumbo_frames and STANDBY_SUFFIX not in host
-            return ProbeResult(lost_bytes=9000 * drops) if is_up(host) else ProbeResult(is_up=False)
+            found = ProbeResult(lost_bytes=9000 * drops, loss_percent=self.network.probe_loss(host))
+            return found if is_up(host) else ProbeResult(is_up=False)
 
         results = {address: probe(address.partition(":")[0]) for address in addresses}
         if not all(result.is_up for result in results.values()):

@@ -25,6 +25,8 @@ class Network:
 
     def __init__(self) -> None:
         self.latency = 0.0005
+        self.first_switch_loss = 0
+        """The percentage of the probes that the first switch loses. Other packets pass."""
         self._loop = running_loop()
         self._cuts: list[set[str]] = []
         self.failed_switch: int | None = None
@@ -65,6 +67,10 @@ class Network:
     def passes(self, address: str) -> bool:
         """Return whether the switch of a cluster address works."""
         return self.failed_switch != int(STANDBY_SUFFIX in address)
+
+    def probe_loss(self, address: str) -> int:
+        """Return the percentage of the probes of an address that get no answer."""
+        return 0 if STANDBY_SUFFIX in address else self.first_switch_loss
 
     def break_connections(self) -> None:
         """End the connections whose processes no longer reach each other."""

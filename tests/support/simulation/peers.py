@@ -102,7 +102,7 @@ class _Probe(ClientConnection):
             and network.connects(self._source.process, peer.process)
             and not peer.process.is_paused
         ):
-            await asyncio.sleep(2 * network.latency)
+            await asyncio.sleep(0.2 if network.probe_loss(self._address) else 2 * network.latency)
             return request
         await asyncio.sleep(options["timeout"])
         raise not_sent(self._address)
@@ -125,7 +125,10 @@ class Peers(PeerConnections):
         self.address = settings.advertise_address or settings.bind_address
         self.addresses = AddressBook(self._address_of, self._standby_addresses_of)
         self.selector = AddressSelector(
-            self.addresses, lambda _, address: _Probe(self, address), name_of=self._name_of
+            self.addresses,
+            lambda _, address: _Probe(self, address),
+            name_of=self._name_of,
+            measure_loss=self._measure_loss,
         )
         self.selector.on_switch.append(lambda member, _: self._connected.pop(member, None))
         self.record_address = self.addresses.record_announced
@@ -209,6 +212,9 @@ class Peers(PeerConnections):
         handler = partial(run_stream, peer.host.dispatcher, self._forwarded(call))
         return self._network.stream(peer.process, handler)
 
+    async def _measure_loss(self, address: str) -> int:
+        return self._network.probe_loss(address)
+
     def _removed_by(self, member: int) -> Container[int]:
         """Return the former members that a reachable node refuses."""
         address = self.addresses.find(member)
@@ -231,7 +237,7 @@ class Peers(PeerConnections):
 
     def _find(self, member: int) -> Peers | None:
         # To save CPU time, the addresses are checked only if a switch has failed.
-        has_failed = self._network.failed_switch is not None
+        has_failed = self._network.failed_switch is not None or self._network.first_switch_loss
         is_checked = has_failed or self.addresses.standby_addresses_in_use()
         if is_checked and not self._network.passes(self.selector.use(member)):
             return None
