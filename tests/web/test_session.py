@@ -45,11 +45,17 @@ def test_tabs_share_a_session_from_sign_in_to_sign_out(ui: Ui, cluster: WebClust
     second = visit.open("/nowhere")
     expect(second.locator("h1")).to_have_text("Page not found")
     assert visit.context.cookies() == []
+    session = stored_token(first)
+    assert session not in {None, cluster.tokens["viewer"]}
 
-    choose(second, "Account: viewer", "Sign out")
+    with second.expect_response("**/session/end"):
+        choose(second, "Account: viewer", "Sign out")
     for page in (first, second):
         expect(page.get_by_text("You are signed out")).to_be_visible()
         assert stored_token(page) is None
+    # A tab that was on another site has missed the sign-out, and still has the session's token.
+    returning = visit.open("/vms", token=str(session))
+    expect(returning.get_by_label("API token")).to_be_visible()
 
 
 def test_sign_out_keeps_its_notice_when_the_wait_for_other_tabs_ends(

@@ -1,8 +1,8 @@
 """Signs browsers in and out.
 
-A sign-in exchanges the code of a sign-in link, or an OIDC response, for a session token.
+A sign-in exchanges the code of a sign-in link, an OIDC response or an API token for a session.
 
-These calls have no authenticated caller, so they bypass the request pipeline. The HTTP transport
+Most calls have no authenticated caller, so they bypass the request pipeline. The HTTP transport
 serves them under ``/session/``. The node that receives a call proposes the session change to the
 consensus log itself, and does not forward the call to the leader.
 """
@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager
 from ipaddress import ip_network
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.model.audit import UNAUTHENTICATED_PRINCIPAL, AuditEvent
 from blixard.model.base import Value
@@ -23,13 +24,14 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome, SessionRecord, TokenRecord
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
+from blixard.model.requests import CreateSignInLinkRequest
 from blixard.model.syntax.group_grants import access_of
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security import identity, oidc, tokens
 from blixard.security.principal import Principal
 from blixard.security.rate_limit import RateLimiter
 from blixard.services.access.oidc_provider import OidcProvider
-from blixard.services.access.sign_in_links import within_lifetime_of
+from blixard.services.access.sign_in_links import new_link, within_lifetime_of
 from blixard.services.base.node_context import NodeContext
 from blixard.state.access.sessions import has_ended
 
@@ -100,6 +102,35 @@ class SignIn:
             )
             await self._commit(body, identity.of_session(link), address)
         return NewSession(token=text, name=link.name, expires_at_ms=expires_at_ms)
+
+    async def exchange_token(
+        self, authenticate: Callable[[], Principal], address: str
+    ) -> NewSession:
+        """Return a session with the access of an API token, so that no browser keeps that token.
+
+        :raises BlixardError: UNAUTHENTICATED if the token is invalid; PERMISSION_DENIED if it is a
+            session.
+        """
+        node_ctx = self._node_ctx
+        try:
+            caller = authenticate()
+        except BlixardError as error:
+            principal = f"{UNAUTHENTICATED_PRINCIPAL} (http)"
+            self._audit_failure(principal, CreateSession, error.code, address)
+            raise
+        # A success counts too, because this call changes the state without the API's rate limit.
+        async with self._attempt(address, CreateSession, is_success_free=False):
+            now_ms = node_ctx.now_ms()
+            text, stored = tokens.mint(node_ctx.random)
+            link = new_link(node_ctx.state, caller, CreateSignInLinkRequest(id=stored.id), now_ms)
+            parent = node_ctx.state.tokens.get(caller.token)
+            record = replace(
+                link,
+                secret_sha256=stored.secret_sha256,
+                expires_at_ms=within_lifetime_of(parent, now_ms + self._session_ms),
+            )
+            await self._commit(CreateSession(token=record), caller, address)
+        return NewSession(token=text, name=record.name, expires_at_ms=record.expires_at_ms)
 
     async def start_oidc(self, redirect_uri: str, address: str) -> tuple[str, str]:
         """Return the provider's sign-in URL, and the secret that `finish_oidc` requires."""
@@ -186,7 +217,9 @@ class SignIn:
         return record, text
 
     @asynccontextmanager
-    async def _attempt(self, address: str, command: type[Value]) -> AsyncIterator[None]:
+    async def _attempt(
+        self, address: str, command: type[Value], *, is_success_free: bool = True
+    ) -> AsyncIterator[None]:
         """Count a failed sign-in against its IP address's rate limit, and audit the failure."""
         # Count the attempt as a failure now, and undo that if it succeeds. If attempts were counted
         # only after they failed, many concurrent attempts could exceed the limit.
@@ -196,7 +229,7 @@ class SignIn:
         except BlixardError as error:
             raise BlixardError(
                 error.code,
-                f"too many sign-in attempts from {source.name} have failed: wait and try again",
+                f"too many sign-in attempts from {source.name}: wait and try again",
                 retry_after=error.retry_after,
                 reason=Reason.SIGN_IN_RATE_LIMITED,
             ) from error
@@ -208,7 +241,8 @@ class SignIn:
                 principal = f"{UNAUTHENTICATED_PRINCIPAL} (http)"
                 self._audit_failure(principal, command, error.code, address)
             raise
-        self._failures.refund(source)
+        if is_success_free:
+            self._failures.refund(source)
 
     @asynccontextmanager
     async def _while_ready(self) -> AsyncIterator[None]:

@@ -75,8 +75,8 @@ def new_link(
     if parent is not None and parent.session is not UNSET:
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            "a browser session cannot create sign-in links, because it could then extend itself: "
-            "use an API token or a node's Unix socket",
+            "a browser session cannot create sign-in links or sessions, because it could then "
+            "extend itself: use an API token or a node's Unix socket",
         )
     role = request.role or caller.role
     tenants = tuple(sorted(set(request.tenants))) or caller.tenants

@@ -9,7 +9,7 @@ import msgspec
 from blixard.schema.json_schema import Json, reference
 from blixard.transport.http.codec import JSON
 from blixard.transport.http.openapi_errors import METHOD_NOT_ALLOWED, errors
-from blixard.transport.http.sign_in import ENDPOINTS, SIGN_OUT_PATH, Endpoint
+from blixard.transport.http.sign_in import ENDPOINTS, Endpoint
 from blixard.transport.status import CONTENT_TOO_LARGE, TOO_MANY_REQUESTS
 
 _STATUSES = sorted(
@@ -20,7 +20,7 @@ _STATUSES = sorted(
 def paths() -> Json:
     """Return the path items."""
     return {
-        path: {"get" if endpoint.request is None else "post": _operation(path, endpoint)}
+        path: {"get" if endpoint.request is None else "post": _operation(endpoint)}
         for path, endpoint in ENDPOINTS.items()
     }
 
@@ -44,9 +44,9 @@ def schemas() -> Json:
     return components
 
 
-def _operation(path: str, endpoint: Endpoint) -> Json:
+def _operation(endpoint: Endpoint) -> Json:
     operation: Json = {"operationId": endpoint.operation_id, "summary": endpoint.summary}
-    if path != SIGN_OUT_PATH:
+    if not endpoint.needs_token:
         operation["security"] = []
     if endpoint.request is not None:
         content = {JSON: {"schema": reference(endpoint.request.__name__)}}

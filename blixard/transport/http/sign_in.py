@@ -63,6 +63,10 @@ class FinishOidcRequest(Value, frozen=True):
     query: str = ""
 
 
+class ExchangeTokenRequest(Value, frozen=True):
+    pass
+
+
 class SignOutRequest(Value, frozen=True):
     pass
 
@@ -80,9 +84,9 @@ class Endpoint(NamedTuple):
     summary: str
     request: type[Value] | None
     reply: type[Value]
+    needs_token: bool = False
 
 
-SIGN_OUT_PATH = "/session/end"
 ENDPOINTS: Mapping[str, Endpoint] = {
     "/session/options": Endpoint("signInOptions", "List the ways to sign in", None, SignInOptions),
     "/session/link": Endpoint(
@@ -94,7 +98,16 @@ ENDPOINTS: Mapping[str, Endpoint] = {
     "/session/oidc/finish": Endpoint(
         "finishOidc", "Trade the provider's response for a session", FinishOidcRequest, NewSession
     ),
-    SIGN_OUT_PATH: Endpoint("signOut", "End the caller's session", SignOutRequest, SignOutReply),
+    "/session/token": Endpoint(
+        "exchangeToken",
+        "Trade the caller's API token for a session",
+        ExchangeTokenRequest,
+        NewSession,
+        needs_token=True,
+    ),
+    "/session/end": Endpoint(
+        "signOut", "End the caller's session", SignOutRequest, SignOutReply, needs_token=True
+    ),
 }
 
 
@@ -110,8 +123,7 @@ class SignInPaths:
     ) -> web.Response:
         """Return the response to a request for one of the paths.
 
-        :param authenticate: returns the authenticated caller. Called only for a sign-out, because
-            the other requests are made before the user has signed in.
+        :param authenticate: returns the authenticated caller. Called if the path needs a token.
         """
         request_type = ENDPOINTS[request.path].request
         verb = "GET" if request_type is None else "POST"
@@ -155,6 +167,8 @@ async def _run(
             return await service.finish_oidc(
                 message.secret, message.redirect_uri, message.query, address
             )
+        case ExchangeTokenRequest():
+            return await service.exchange_token(authenticate, address)
         case SignOutRequest():
             return SignOutReply(revoked=await service.sign_out(authenticate(), address))
     label = service.oidc_label

@@ -2,7 +2,7 @@ import { Observable } from "../lib/observable.js";
 
 const STORAGE_KEY = "blixard.token";
 
-/** The user's API token, or "". It is kept in the tab's own storage, which the browser clears when the tab closes. */
+/** The token of the user's session, or "". It is kept in the tab's own storage, which the browser clears when the tab closes. */
 export const token = new Observable(sessionStorage.getItem(STORAGE_KEY) ?? "");
 
 token.subscribe(() => {

@@ -93,12 +93,11 @@ export async function refreshIdentity() {
 }
 
 /**
- * Signs in with a pasted API token, and throws if the node rejects the token.
+ * Exchanges a pasted API token for a session, which signing out ends. Throws if the node rejects the token.
  * @param {string} bearer
  */
 export async function signInWithToken(bearer) {
-  await whoAmI(bearer);
-  await begin(bearer);
+  await begin((await requestJson("session/token", {}, { bearer })).token);
 }
 
 const redirectUri = () => location.origin + location.pathname;

@@ -7,6 +7,7 @@ import json
 import os
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -215,3 +216,26 @@ async def test_link_works_on_any_node_but_only_once_in_the_cluster() -> None:
             winner = daemons[results.index(session)]
             ended = await asyncio.to_thread(session_call, winner, "end", {}, token=session["token"])
             assert ended == {"revoked": True}
+
+
+def test_pasted_token_becomes_a_session_that_ends_alone_or_with_the_token(
+    daemon: DaemonProcess, local: Client
+) -> None:
+    token = local.create_token("pasted", Role.VIEWER)
+    first, second = (session_call(daemon, "token", {}, token=token)["token"] for _ in range(2))
+    listed = [session for session in local.sessions() if session.name == "pasted"]
+    assert [(session.kind, session.role) for session in listed] == [("token", Role.VIEWER)] * 2
+    for refused, error in ((first, "could then extend itself"), ("blx_wrong", "token")):
+        with pytest.raises(BlixardError, match=error):
+            session_call(daemon, "token", {}, token=refused, source="127.0.0.9")
+
+    def is_valid(bearer: str) -> bool:
+        with token_client(daemon, bearer) as client, suppress(BlixardError):
+            client.list_vms()
+            return True
+        return False
+
+    assert session_call(daemon, "end", {}, token=first) == {"revoked": True}
+    assert [is_valid(bearer) for bearer in (first, second, token)] == [False, True, True]
+    local.revoke_token(next(each.id for each in local.tokens() if each.name == "pasted"))
+    assert not is_valid(second)
