@@ -17,19 +17,35 @@ CALLER_MAX = 128
 """Maximum length in bytes of the name that a caller declares for itself."""
 
 
+ATTEMPTED = "attempted"
+"""The result of a call that is recorded before it acts. A second record has the outcome."""
+
+
+class FieldChange(Value, frozen=True):
+    """A setting's old and new value, as text or JSON. Long values are cut, and secrets hidden."""
+
+    field: str = ""
+    old: str = ""
+    new: str = ""
+
+
 class AuditEvent(Value, frozen=True):
-    """One audit record. It contains no secrets: for a VM, only field names are logged, not values.
+    """One audit record. It contains no secrets.
 
     `sequence` counts from 1 within `chain`. `principal` is the authenticated identity, and `caller`
     is the name that the client declared. `method` is ``Service/Method``, or the name of a Raft
     command that blixardd proposed without a request. `fields` lists the changed fields. `code` is
-    ``ok`` or the error code. `index` is the Raft log index, or 0 for a denied call. Repeats of a
+    ``ok``, ``attempted`` or the error code.
+    `index` is the Raft log index, or 0 for a denied call. Repeats of a
     denied call can share one record, and `count` is the number of those calls.
 
     `hash` covers all other fields, including `previous`, the hash of the preceding record. `tenant`
     owns the resource; it is empty for cluster-wide resources and in records written before version
     0.6.0. `address` is the caller's IP address, if the call came over the network and the caller
     was identified.
+
+    `changes` has the old and new values. `actions` says what happened to a VM, a volume or an
+    image, such as ``DeleteVm``, whichever method was called. It is not stored.
     """
 
     chain: str = ""
@@ -49,6 +65,8 @@ class AuditEvent(Value, frozen=True):
     hash: str = ""
     tenant: str = ""
     address: str = ""
+    changes: tuple[FieldChange, ...] = ()
+    actions: tuple[str, ...] = ()
 
 
 class AuditChain(Value, frozen=True):

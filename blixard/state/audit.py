@@ -5,14 +5,16 @@ The functions are pure, so the record is the same on every node and at every rep
 
 from __future__ import annotations
 
-from blixard.model.audit import AuditEvent
+from blixard.model.audit import ATTEMPTED, AuditEvent
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.notifications import NoteNotificationTest
 from blixard.model.replicated.records import Outcome
 from blixard.state import audit_descriptions
+from blixard.state.audit_changes import changed_values
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.replay_levels import TELLING_LEVEL
+from blixard.state.replay_levels import RELEASE_0_20_LEVEL, TELLING_LEVEL
 from blixard.state.results import find_outcome
 
 OK = "ok"
@@ -43,6 +45,10 @@ def describe(
     )
     if not resource:
         return None
+    has_outcomes = command.level >= RELEASE_0_20_LEVEL
+    # These commands precede their call's work, which can still fail.
+    is_attempt = command.method and isinstance(body, c.NoteGuestAccess | NoteNotificationTest)
+    success = ATTEMPTED if has_outcomes and is_attempt else OK
     return AuditEvent(
         at_ms=after.clock_ms,
         principal=command.principal,
@@ -50,11 +56,12 @@ def describe(
         method=command.method or str(type(body).__struct_config__.tag),
         resource=resource,
         fields=audit_fields(before, command, body),
-        code=OK if outcome.code is None else outcome.code.value,
+        code=success if outcome.code is None else outcome.code.value,
         request_id=command.request_id,
         node=command.proposer,
         tenant=audit_descriptions.resource_owner(before, command, resource) if with_tenant else "",
         address=command.address or "",
+        changes=changed_values(before, after, resource) if has_outcomes else (),
     )
 
 

@@ -42,6 +42,7 @@ from blixard.state.replay_levels import (
     AUDIT_OWNERS_LEVEL,
     FORGETTING_LEVEL,
     MENDING_LEVEL,
+    RELEASE_0_20_LEVEL,
     STREAMING_LEVEL,
     TEAMS_LEVEL,
     TELLING_LEVEL,
@@ -84,7 +85,11 @@ def change_vm_fields(before: ClusterState, command: c.Command, body: c.ChangeVm)
     if (old := before.vms.get(body.uuid)) is None:
         return ()
     changed_fields = [row.name for row in differing(old.spec, body.spec)]
-    power = () if body.power is None else (f"power={body.power.value}",)
+    if body.user_data is not UNSET and command.level >= RELEASE_0_20_LEVEL:
+        changed_fields.append("user_data")
+    power: tuple[str, ...] = () if body.power is None else (f"power={body.power.value}",)
+    if body.action and command.level >= RELEASE_0_20_LEVEL:
+        power += (f"action={body.action.value}",)
     name = (f"name={body.new_name}",) if body.new_name else ()
     platform = () if body.platform is UNSET else (f"platform={body.platform}",)
     moved = () if body.tenant is UNSET else _tenant_transfer_fields(before, old, body, body.tenant)

@@ -25,6 +25,7 @@ from blixard.model import (
     requests,
     vm,
 )
+from blixard.model.audit import FieldChange
 from blixard.model.balancing import SustainedLoad
 from blixard.model.base import Value
 from blixard.model.data_version import DataVersion
@@ -58,7 +59,7 @@ VALUES = sorted(
         and not item.__name__.endswith("Record")
     }
     # These are from modules with records.
-    | {DataVersion, DrillSchedule, OffsiteResult, OffsiteRun}
+    | {DataVersion, DrillSchedule, FieldChange, OffsiteResult, OffsiteRun}
     | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby, SustainedLoad, Verification},
     key=lambda cls: cls.__name__,
 )

@@ -55,7 +55,10 @@ async def list_(
     ] = "",
     tenant: Annotated[str, typer.Option(metavar="TENANT", help="Filter by tenant.")] = "",
     method: Annotated[
-        str, typer.Option(metavar="METHOD", help="Filter by API method, such as DeleteVm.")
+        str,
+        typer.Option(
+            metavar="METHOD", help="Filter by API method or by its effect, such as DeleteVm."
+        ),
     ] = "",
     result: Annotated[
         str,
@@ -185,14 +188,24 @@ def event_table(events: list[AuditEvent]) -> str:
                 format_time(event.at_ms),
                 f"{event.principal} from {event.address}" if event.address else event.principal,
                 event.caller,
-                event.method,
+                _describe_method(event),
                 event.resource,
-                _shorten(",".join(event.fields)),
+                _shorten(_describe_fields(event)),
                 event.code if event.count == 1 else f"{event.code} ({event.count} times)",
             )
             for event in events
         ),
     )
+
+
+def _describe_method(event: AuditEvent) -> str:
+    actions = [action for action in event.actions if not event.method.endswith(f"/{action}")]
+    return f"{event.method} ({', '.join(actions)})" if actions else event.method
+
+
+def _describe_fields(event: AuditEvent) -> str:
+    values = {each.field: f"{each.field}: {each.old} → {each.new}" for each in event.changes}
+    return ",".join(values.get(field.partition("=")[0], field) for field in event.fields)
 
 
 def _shorten(text: str) -> str:

@@ -21,6 +21,8 @@ start recreates the records that were not flushed.
 """
 DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
+INDEX_INTERVAL_SECONDS = 30.0
+"""Minimum time between the indexing of two files, each of which takes half a second of CPU time."""
 DENIAL_SUMMARY_SECONDS = 3600.0
 """Interval at which a summary of denied read requests is written to the audit log.
 
@@ -66,6 +68,7 @@ class AuditWriter:
     async def _run(self) -> None:
         now = asyncio.get_running_loop().time
         due = now() + DENIAL_SUMMARY_SECONDS
+        index_due = now() + INDEX_INTERVAL_SECONDS
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(due):
@@ -75,6 +78,9 @@ class AuditWriter:
             if now() >= due:
                 flush, due = self._audit_log.flush_all, now() + DENIAL_SUMMARY_SECONDS
             await asyncio.sleep(await self._flush(flush))
+            if now() >= index_due:
+                await in_thread(self._audit_log.maintain_indexes)
+                index_due = now() + INDEX_INTERVAL_SECONDS
 
     async def _flush(self, flush: Callable[[], None]) -> float:
         """Flush, and return the seconds to wait before the next flush."""

@@ -11,7 +11,8 @@ class ListAuditEventsRequest(Value, frozen=True):
 
     `since_ms` and `until_ms` are Unix time in milliseconds. `vm` is a current or former VM name.
     `principal` is ``token:ci (operator)``, ``token:ci`` or ``ci``. `method` is ``Service/Method``
-    or ``Method``. `result` is ``ok``, ``refused`` or an error code.
+    or ``Method``, and also matches the records that have it among their `actions`. `result` is
+    ``ok``, ``attempted``, ``refused`` or an error code.
 
     With `from_index`, denied calls are omitted, and the committed changes are listed in log order,
     starting at that Raft index. The node does not read older records, so `from_index` suits polling

@@ -48,13 +48,13 @@ class ChainCursor:
         """Advance the chain by `event` and return the event's line, including the newline."""
         self.sequence += 1
         event = replace(event, sequence=self.sequence, previous=self.hash)
-        body = {name: value for name, value in asdict(event).items() if name != "hash"}
-        # Omit an empty tenant or address, because all nodes must compute the same hash, also for
-        # replayed commands from before these fields existed.
-        if not event.tenant:
-            del body["tenant"]
-        if not event.address:
-            del body["address"]
+        body = asdict(event)
+        del body["hash"], body["actions"]
+        # Omit these fields if they are empty, because all nodes must compute the same hash, also
+        # for replayed commands from before the fields existed.
+        for name in ("tenant", "address", "changes"):
+            if not body[name]:
+                del body[name]
         data = _encoder.encode(body)
         self.hash = hashlib.sha256(data).hexdigest()
         self.index = max(self.index, event.index)

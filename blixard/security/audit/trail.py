@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from heapq import merge
 from pathlib import Path
 
@@ -21,8 +22,10 @@ from blixard.model.audit import CHANGES, DENIED, AuditChain, AuditEvent
 from blixard.security import keyfiles
 from blixard.security.audit import files
 from blixard.security.audit.backwards import read_backwards
+from blixard.security.audit.chain import BrokenChain
 from blixard.security.audit.denied_reads import DeniedReadLimiter
 from blixard.security.audit.files import ROTATE_BYTES, ChainFiles
+from blixard.security.audit.index import ChainIndex, Query
 
 CHAIN_NAMES = (CHANGES, DENIED)
 _Key = tuple[str, ...]
@@ -47,6 +50,7 @@ class AuditTrail:
             ChainFiles(directory, name, rotate_bytes=rotate_bytes, keep_bytes=keep_bytes)
             for name in CHAIN_NAMES
         )
+        self._indexes = {name: ChainIndex(directory, name) for name in CHAIN_NAMES}
         self._pending: list[AuditEvent] = []
         self._pending_denials: dict[_Key, AuditEvent] = {}
         self._denied_reads = DeniedReadLimiter()
@@ -159,6 +163,22 @@ class AuditTrail:
         chains = [read_backwards(self.directory, name) for name in names]
         return merge(*chains, key=lambda event: event.at_ms, reverse=True)
 
+    def search(
+        self, query: Query, names: Sequence[str] = CHAIN_NAMES, *, newest_first: bool = False
+    ) -> Iterator[AuditEvent]:
+        """Return the selected records of the named chains, merged by time.
+
+        Blocking. Raises the same errors as `read`.
+        """
+        chains = [self._indexes[name].search(query, newest_first=newest_first) for name in names]
+        return merge(*chains, key=lambda event: event.at_ms, reverse=newest_first)
+
+    def maintain_indexes(self) -> None:
+        """Prepare later searches, by one file of each chain. Blocking."""
+        for index in self._indexes.values():
+            with suppress(OSError, BrokenChain):  # A search or a verification reports these.
+                index.maintain()
+
     def changes_backwards(self, select: Callable[[bytes], bool]) -> Iterator[AuditEvent]:
         """Return the changes whose lines `select` accepts, newest first. See `read_backwards`."""
         return read_backwards(self.directory, CHANGES, select)
@@ -181,6 +201,6 @@ class AuditTrail:
 
 def _merge(into: dict[_Key, AuditEvent], event: AuditEvent) -> None:
     caller, target = (event.principal, event.caller, event.address), (event.resource, event.tenant)
-    key = (*caller, event.method, *target, event.code)
+    key = (*caller, event.method, *target, event.code, *event.fields)
     old = into.get(key)
     into[key] = event if old is None else replace(old, count=old.count + event.count)

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import math
+from bisect import bisect_left
+from collections.abc import Collection, Sequence
 from itertools import chain
 from typing import get_args
 
 from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.audit import AuditEvent
+from blixard.model.audit import ATTEMPTED, AuditEvent
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.schema.methods import METHODS, PREDECESSORS
+from blixard.security.audit.index import Attributes
 
 REFUSED = "refused"
-"""The result filter that matches every result except ``ok``."""
+"""The result filter that matches every error code."""
 
 KNOWN_METHODS = frozenset(
     {
@@ -30,7 +33,7 @@ KNOWN_METHODS = frozenset(
 Some events are caused by blixardd itself and not by an API call. The method of such an event is the
 name of the command that blixardd committed.
 """
-RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
+RESULTS = frozenset({"ok", ATTEMPTED, REFUSED, "unknown", *(code.value for code in Code)})
 LIMIT_MAX = 10_000
 NEWEST_FIRST_LIMIT = 1000
 """The default limit for `newest_first`, needed because the result is collected in memory."""
@@ -42,19 +45,31 @@ _TENANT_PREFIX = "tenant="
 
 def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
     """Return whether an event passes every filter except `vm`, which `VmEventFilter` applies."""
-    until, principal, method = request.until_ms, request.principal, request.method
+    is_in_period = request.since_ms <= event.at_ms < (request.until_ms or math.inf)
+    return is_in_period and has_attributes(Attributes.of(event), request)
+
+
+def has_attributes(found: Attributes, request: r.ListAuditEventsRequest) -> bool:
+    """Apply the filters for the principal, the method, the tenant and the result."""
+    principal, method, tenant = request.principal, request.method, request.tenant
     return (
-        event.at_ms >= request.since_ms
-        and (not until or event.at_ms < until)
-        and (not principal or principal in _principal_names(event.principal))
-        and (not method or method in {event.method, event.method.rpartition("/")[2]})
+        (not principal or principal in _principal_names(found.principal))
         and (
-            request.tenant in {"", event.tenant} or _TENANT_PREFIX + request.tenant in event.fields
+            method in {"", found.method, found.method.rpartition("/")[2]}
+            or method.rpartition("/")[2] in found.actions
         )
+        and (tenant in {"", found.tenant} or _TENANT_PREFIX + tenant in found.tenant_fields)
         and (
-            request.result in {"", event.code} or (request.result == REFUSED and event.code != "ok")
+            request.result in {"", found.code}
+            or (request.result == REFUSED and found.code not in {"ok", ATTEMPTED})
         )
     )
+
+
+def may_be_visible(found: Attributes, tenants: Collection[str]) -> bool:
+    """Return whether `scope_event` shows the records with these attributes."""
+    sample = AuditEvent(tenant=found.tenant, fields=found.tenant_fields)
+    return scope_event(sample, tenants) is not None
 
 
 def limit_of(request: r.ListAuditEventsRequest) -> int | None:
@@ -83,8 +98,9 @@ def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | Non
         f if f in visible_fields or not f.startswith(_TENANT_PREFIX) else "tenant"
         for f in event.fields
     )
-    tenant = event.tenant if event.tenant in tenants else ""
-    return replace(event, tenant=tenant, fields=tuple(fields))
+    if event.tenant in tenants:
+        return replace(event, fields=tuple(fields))
+    return replace(event, tenant="", fields=tuple(fields), changes=())
 
 
 def _principal_names(principal: str) -> set[str]:
@@ -96,36 +112,44 @@ def _principal_names(principal: str) -> set[str]:
     return {principal, without_role, without_role.partition(":")[2]}
 
 
-def find_renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
-    """Return the old and the new name for each rename of a VM."""
-    return [
-        (event.resource.removeprefix(_VM_PREFIX), new)
-        for event in events
-        if (new := new_vm_name(event))
-    ]
-
-
 class VmEventFilter:
-    """Selects the events of a VM across renames. Call `matches` for every event, in order.
+    """Selects the events of a VM across renames.
 
-    :param known_renames: all renames in the log.
+    :param renames: the log's events that may have renamed a VM, oldest first.
     """
 
-    def __init__(self, name: str, known_renames: Sequence[tuple[str, str]]) -> None:
-        self._requested_name = name
-        self._current_names = {name}
-        for old, new in reversed(known_renames):
-            if new in self._current_names:
-                self._current_names = {old, name, *(self._current_names - {new})}
+    def __init__(self, name: str, renames: Sequence[AuditEvent]) -> None:
+        steps = [
+            (event, event.resource.removeprefix(_VM_PREFIX), new)
+            for event in renames
+            if (new := new_vm_name(event))
+        ]
+        names = {name}
+        for _, old, new in reversed(steps):
+            if new in names:
+                names = {old, name, *(names - {new})}
+        self._changed_at: list[tuple[int, float]] = []
+        self._names = [names]
+        for event, old, new in steps:
+            if old in names:
+                names = {new, name, *(names - {old})}
+                self._changed_at.append(_position(event))
+                self._names.append(names)
+
+    @property
+    def resources(self) -> set[str]:
+        """All resource names that the VM has had."""
+        return {_VM_PREFIX + name for names in self._names for name in names}
 
     def matches(self, event: AuditEvent) -> bool:
-        """Return whether the next event concerns the VM."""
-        name = event.resource.removeprefix(_VM_PREFIX)
-        if name == event.resource or name not in self._current_names:
-            return False
-        if new := new_vm_name(event):
-            self._current_names = {new, self._requested_name, *(self._current_names - {name})}
-        return True
+        """Return whether the event concerns the VM."""
+        names = self._names[bisect_left(self._changed_at, _position(event))]
+        return event.resource in {_VM_PREFIX + name for name in names}
+
+
+def _position(event: AuditEvent) -> tuple[int, float]:
+    """A denied call has no log index, and follows the changes of the same millisecond."""
+    return event.at_ms, event.index or math.inf
 
 
 def new_vm_name(event: AuditEvent) -> str:

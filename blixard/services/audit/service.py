@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache
 from itertools import islice
 from typing import TypeVar
 
@@ -12,7 +14,8 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
-from blixard.model.audit import DENIED, UNAUTHENTICATED_PRINCIPAL, AuditEvent
+from blixard.model.audit import CHANGES, DENIED, UNAUTHENTICATED_PRINCIPAL, AuditEvent
+from blixard.model.audit_actions import RENAME_VM, actions_of
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
@@ -20,12 +23,14 @@ from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
 from blixard.schema.methods import BY_KEY, Effect, Routing
 from blixard.security.audit.chain import BrokenChain
+from blixard.security.audit.index import Attributes, Query
 from blixard.security.audit.trail import CHAIN_NAMES, AuditTrail
 from blixard.services.audit.search import (
     VmEventFilter,
-    find_renames,
+    has_attributes,
     limit_of,
     matches,
+    may_be_visible,
     scope_event,
 )
 from blixard.services.base.call import Call
@@ -106,33 +111,55 @@ def _matching_events(
     toward the size of a batch. Without the Nones, a filter that matches few events would let a
     cancelled call read the rest of the log in a single batch.
     """
-    # The filters `vm` and `from_index` need a forward read: `vm` follows a VM's renames in order,
-    # and `from_index` reads on from a position in the log.
-    reads_backwards = request.newest_first and not request.vm and not request.from_index
-    limit = limit_of(request)
-
-    def visible_events() -> Iterator[AuditEvent]:
-        if reads_backwards:
-            events = audit.read_backwards(chains)
-        else:
-            events = audit.changes_from(request.from_index) if request.from_index else audit.read()
-        return filter(None, (scope_event(event, tenants) for event in events))
-
-    vm_filter = VmEventFilter(request.vm, find_renames(visible_events())) if request.vm else None
+    limit, count = limit_of(request), 0
+    vm_filter = VmEventFilter(request.vm, _renames(audit, tenants)) if request.vm else None
+    # `from_index` reads on from a position in the log, so its newest records are the last ones.
     newest: deque[AuditEvent] = deque(maxlen=limit)
-    count = 0
-    for event in visible_events():
-        is_of_vm = vm_filter is None or vm_filter.matches(event)
-        if not (is_of_vm and event.chain in chains and matches(event, request)):
+    for found in _candidates(audit, request, tenants, chains, vm_filter):
+        event = scope_event(found, tenants)
+        is_of_vm = vm_filter is None or vm_filter.matches(found)
+        if not (event and is_of_vm and event.chain in chains and matches(event, request)):
             yield None
-        elif request.newest_first and not reads_backwards:
-            newest.append(event)
+        elif request.newest_first and request.from_index:
+            newest.append(with_actions(event))
             yield None
         else:
-            yield event
+            yield with_actions(event)
             if (count := count + 1) == limit:
                 return
     yield from reversed(newest)
+
+
+def _candidates(
+    audit: AuditTrail,
+    request: r.ListAuditEventsRequest,
+    tenants: tuple[str, ...],
+    chains: Sequence[str],
+    vm_filter: VmEventFilter | None,
+) -> Iterator[AuditEvent]:
+    """Return the records that may match, from the cheapest source. Blocking."""
+    if request.from_index:
+        return audit.changes_from(request.from_index)
+    if not tenants and replace(request, newest_first=False, limit=0) == r.ListAuditEventsRequest():
+        return audit.read_backwards(chains) if request.newest_first else audit.read()
+
+    @cache
+    def accepts(found: Attributes) -> bool:
+        return has_attributes(found, request) and may_be_visible(found, tenants)
+
+    resources = None if vm_filter is None else vm_filter.resources
+    query = Query(accepts, resources, request.since_ms, request.until_ms)
+    return audit.search(query, chains, newest_first=request.newest_first)
+
+
+def _renames(audit: AuditTrail, tenants: tuple[str, ...]) -> list[AuditEvent]:
+    query = Query(lambda found: RENAME_VM in found.actions and may_be_visible(found, tenants))
+    return list(audit.search(query, (CHANGES,)))
+
+
+def with_actions(event: AuditEvent) -> AuditEvent:
+    """Return a stored record as the API lists it."""
+    return replace(event, actions=actions_of(event))
 
 
 def _next_batch(events: Iterator[T]) -> list[T]:
@@ -200,6 +227,27 @@ def record_local_change(
     """Record a change that has no log entry, in the same chain as `record_diagnostics`."""
     event = _denial_event(node_ctx, call, resource, "", Code.UNAVAILABLE)
     node_ctx.audit.record_denial(replace(event, code="ok", fields=fields))
+
+
+@contextmanager
+def recording_outcome(
+    ctx: CallContext, resource: str, tenant: str = "", fields: Sequence[str] = ()
+) -> Iterator[list[str]]:
+    """Record how the work of a call ends, after a command has recorded the attempt.
+
+    The record is stored with the denials, so that it needs no quorum. Yields the record's fields,
+    to which the work can add its result.
+    """
+    details, code = list(fields), "unknown"  # if the caller leaves, the work may still go on
+    try:
+        yield details
+        code = "ok"
+    except BlixardError as error:
+        code = error.code.value
+        raise
+    finally:
+        event = _denial_event(ctx.node_ctx, ctx.call, resource, tenant, Code.UNAVAILABLE)
+        ctx.node_ctx.audit.record_denial(replace(event, code=code, fields=tuple(details)))
 
 
 def record_cross_tenant_access(

@@ -14,7 +14,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.security.audit.trail import AuditTrail
 from blixard.services.access.allowed import check_may_see_vm
 from blixard.services.audit.search import new_vm_name, scope_event
-from blixard.services.audit.service import read_audit_log
+from blixard.services.audit.service import read_audit_log, with_actions
 from blixard.services.base.context import CallContext
 
 DEFAULT_LIMIT = 100
@@ -31,7 +31,9 @@ async def list_vm_events(ctx: CallContext, request: r.ListVmEventsRequest) -> r.
     def read() -> tuple[AuditEvent, ...]:
         audit.flush()
         events = (
-            replace(visible, address="", request_id="", sequence=0, previous="", hash="")
+            replace(
+                with_actions(visible), address="", request_id="", sequence=0, previous="", hash=""
+            )
             for event in _changes_of(audit, vm)
             if (not request.before_index or event.index < request.before_index)
             and (visible := scope_event(event, ctx.call.principal.tenants)) is not None

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, asynccontextmanager
 from pathlib import PurePosixPath
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
@@ -16,6 +16,7 @@ from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
+from blixard.services.audit.service import recording_outcome
 from blixard.services.base.context import CallContext
 from blixard.services.guest.migrated_sessions import migration_errors
 
@@ -33,7 +34,7 @@ async def exec_in_vm(
 
     :raises BlixardError: if the guest agent is unavailable or cannot run the program.
     """
-    record = await _begin_guest_access(ctx, request.name, f"command={request.command[0]}")
+    record = _running_vm(ctx, request.name)
     command = GuestCommand(
         argv=request.command,
         stdin=request.stdin,
@@ -42,10 +43,15 @@ async def exec_in_vm(
     )
     consequence = f"the result of {command.argv[0]!r} is unknown, and the program may still run"
     async with (
+        _audited(ctx, record, f"command={request.command[0]}") as audit_fields,
         migration_errors(ctx.node_ctx, record, consequence, Reason.EXEC_INTERRUPTED),
         aclosing(ctx.node_ctx.hypervisor().run_in_guest(record.uuid, command)) as outputs,
     ):
         async for output in outputs:
+            if isinstance(output, GuestExit):
+                audit_fields.append(
+                    f"signal={output.signal}" if output.signal else f"exit_code={output.exit_code}"
+                )
             yield exec_item(output)
 
 
@@ -69,12 +75,15 @@ async def copy_to_vm(ctx: CallContext, request: r.CopyToVmRequest) -> r.CopyToVm
     """
     body = ctx.call.body
     assert body is not None
-    record = await _begin_guest_access(ctx, request.name, _audit_subject(request))
+    record = _running_vm(ctx, request.name)
     consequence = (
         f"{request.path or request.directory} may be incomplete in the guest; copy it again"
     )
     hypervisor, body = ctx.node_ctx.hypervisor(), _verified_body(request, body)
-    async with migration_errors(ctx.node_ctx, record, consequence):
+    async with (
+        _audited(ctx, record, _audit_subject(request)),
+        migration_errors(ctx.node_ctx, record, consequence),
+    ):
         if request.directory:
             file = await hypervisor.write_directory(
                 record.uuid, _normalized_directory(request), body
@@ -94,11 +103,12 @@ async def copy_from_vm(
 
     :raises BlixardError: if the guest agent is unavailable or cannot read the file.
     """
-    record = await _begin_guest_access(ctx, request.name, _audit_subject(request))
+    record = _running_vm(ctx, request.name)
     hypervisor = ctx.node_ctx.hypervisor()
     read = hypervisor.read_directory if request.directory else hypervisor.read_from_guest
     path = request.path or _normalized_directory(request)
     async with (
+        _audited(ctx, record, _audit_subject(request)),
         migration_errors(ctx.node_ctx, record, f"{path} was not copied completely; copy it again"),
         aclosing(read(record.uuid, path)) as parts,
     ):
@@ -128,8 +138,7 @@ def copy_item(part: GuestFile | bytes) -> r.CopyFromVmReply:
     )
 
 
-async def _begin_guest_access(ctx: CallContext, name: str, subject: str) -> VmRecord:
-    """Check that the VM is on, record the guest access in the audit log, and return the VM."""
+def _running_vm(ctx: CallContext, name: str) -> VmRecord:
     record = ctx.node_ctx.vm(name)
     if record.state in _OFF:
         raise BlixardError(
@@ -138,9 +147,16 @@ async def _begin_guest_access(ctx: CallContext, name: str, subject: str) -> VmRe
             "is running",
             field="name",
         )
+    return record
+
+
+@asynccontextmanager
+async def _audited(ctx: CallContext, record: VmRecord, subject: str) -> AsyncIterator[list[str]]:
+    """Record an access to a guest before it begins, and its outcome afterwards."""
     subject = subject[:SUBJECT_CHARACTERS_MAX]
     await ctx.commit_preliminary(c.NoteGuestAccess(uuid=record.uuid, subject=subject))
-    return record
+    with recording_outcome(ctx, f"vm/{record.name}", record.owner, (subject,)) as fields:
+        yield fields
 
 
 async def _verified_body(

@@ -21,6 +21,7 @@ from blixard.model.notification import (
 from blixard.model.problem import Severity
 from blixard.model.replicated import notifications as n
 from blixard.security.secretbox import SecretBox
+from blixard.services.audit.service import recording_outcome
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.cluster.members import check_local_node
 from blixard.state.cluster import ClusterState
@@ -114,15 +115,16 @@ async def send_test_notification(
     test = message.Message(
         cluster_id=node_ctx.state.cluster_id, node=node_ctx.node, target=name, events=(event,)
     )
-    try:
-        reason = await sending.send(target, test, node_ctx.secrets)
-    except errors.DeliveryError as error:
-        reason = str(error)
-    if reason:
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            f"the test message from {node_ctx.node} to {target.destination} has failed: {reason}",
-        )
+    with recording_outcome(ctx, event.subject):
+        try:
+            reason = await sending.send(target, test, node_ctx.secrets)
+        except errors.DeliveryError as error:
+            reason = str(error)
+        if reason:
+            route = f"from {node_ctx.node} to {target.destination}"
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, f"the test message {route} has failed: {reason}"
+            )
     if target.failures:
         await ctx.commit_preliminary(n.ReportDelivery(name, target.revision))
     return r.SendTestNotificationReply(node=node_ctx.node)

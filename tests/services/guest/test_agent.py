@@ -107,11 +107,16 @@ async def test_calls_are_audited_in_advance_without_arguments_or_content(
     with pytest.raises(BlixardError):
         await execute(running, "no-such-program")
     found = (await vm_events(running))[before:]
-    assert [(item.method, item.fields, item.code) for item in found] == [
-        ("VmService/ExecInVm", ("command=echo",), "ok"),
-        ("VmService/CopyToVm", ("path=/root/x",), "ok"),
-        ("VmService/CopyFromVm", ("path=/root/x",), "ok"),
-        ("VmService/ExecInVm", ("command=no-such-program",), "ok"),
+    assert [(item.method, item.fields) for item in found if item.code == "attempted"] == [
+        ("VmService/ExecInVm", ("command=echo",)),
+        ("VmService/CopyToVm", ("path=/root/x",)),
+        ("VmService/CopyFromVm", ("path=/root/x",)),
+        ("VmService/ExecInVm", ("command=no-such-program",)),
+    ]
+    assert [item.fields for item in found if item.code == "ok"] == [
+        ("command=echo", "exit_code=0"),
+        ("path=/root/x",),
+        ("path=/root/x",),
     ]
     assert found[0].principal == "token:the-operator (operator)"
     assert "horse" not in repr(found)

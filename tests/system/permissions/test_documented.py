@@ -298,8 +298,12 @@ PROMISES = {
     "Any node answers for all": "services/audit/test_search.py"
     "::test_unreachable_node_is_reported_in_the_results",
     "each name that it has had": "services/audit/test_search.py::test_vm_filter_follows_renames",
-    "Records say what was `created`": "services/audit/test_search.py"
-    "::test_token_policy_and_quota_events_include_the_new_values",
+    "action whichever call caused it": "services/audit/test_outcomes.py"
+    "::test_filter_finds_an_action_whichever_method_caused_it",
+    "Records give the old and new values": "services/audit/test_outcomes.py"
+    "::test_records_have_old_and_new_values_but_no_secret",
+    "have the result `attempted`": "services/audit/test_outcomes.py"
+    "::test_guest_command_that_never_ran_is_not_ok",
     "Records written before feature level 8": "services/audit/test_search.py"
     "::test_events_of_older_feature_levels_keep_their_old_format",
     "tamper detection is explained": "services/audit/test_audit.py"

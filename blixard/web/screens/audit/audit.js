@@ -2,7 +2,6 @@
 import { useMemo, useState } from "preact/hooks";
 import { setQuery } from "../../app/router.js";
 import {
-  Badge,
   Button,
   Card,
   Checkbox,
@@ -18,10 +17,11 @@ import {
   Table,
   TextField,
 } from "../../components/index.js";
-import { count, dateTime, words } from "../../lib/format.js";
+import { count, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { loadStyles } from "../../lib/styles.js";
 import { isInternal, useAuditPages } from "./pages.js";
+import { actionsOf, changedFields, resultBadge } from "./record.js";
 
 await loadStyles(new URL("./audit.css", import.meta.url));
 
@@ -41,12 +41,6 @@ const RESULTS = [
 ];
 const NO_FILTER = { principal: "", method: "", vm: "", tenant: "", result: "", period: "" };
 
-/** @param {AuditEvent} event */
-function result(event) {
-  const repeats = event.count > 1 ? ` × ${event.count}` : "";
-  return html`<${Badge} tone=${event.code === "ok" ? "ok" : "danger"}>${event.code === "ok" ? "OK" : words(event.code)}${repeats}<//>`;
-}
-
 /** @type {Column<AuditEvent>[]} */
 const COLUMNS = [
   {
@@ -59,11 +53,11 @@ const COLUMNS = [
   {
     id: "action",
     label: "Action",
-    cell: (event) => html`${event.method.split("/").at(-1)}
+    cell: (event) => html`${actionsOf(event).join(", ")}
       <div class="small muted narrow-only">${event.resource}<br />${event.principal}<br />${dateTime(event.at_ms)}</div>`,
   },
   { id: "resource", label: "Resource", wide: true, cell: (event) => event.resource },
-  { id: "result", label: "Result", cell: result },
+  { id: "result", label: "Result", cell: resultBadge },
   {
     id: "details",
     label: "Details",
@@ -77,7 +71,8 @@ const COLUMNS = [
 /** @param {{query: Record<string, string>}} props */
 export default function Audit({ query }) {
   const { principal, method, vm, tenant, result, period } = { ...NO_FILTER, ...query };
-  const withInternal = Boolean(query.internal);
+  // A search for an action must be complete, and a drain stops VMs too.
+  const withInternal = Boolean(query.internal || method);
   const sinceMs = useMemo(() => (PERIODS_MS[period] ? Date.now() - PERIODS_MS[period] : 0), [period]);
   const pages = useAuditPages({ principal, method, vm, tenant, result, since_ms: sinceMs }, withInternal);
   const events = pages.data?.events.filter((event) => withInternal || !isInternal(event)) ?? [];
@@ -100,7 +95,7 @@ export default function Audit({ query }) {
       ${hasMore && html`<${Button} busy=${pages.loading} onClick=${pages.more}>Load older records<//>`}
     </div>`;
   const actions = html`
-    <${Checkbox} label="Show the daemons' own changes" name="internal" value=${withInternal}
+    <${Checkbox} label="Show the daemons' own changes" name="internal" value=${withInternal} disabled=${Boolean(method)}
       onChange=${(/** @type {boolean} */ shown) => setQuery({ internal: shown && "yes" })} />
     <${Button} icon="restart" onClick=${pages.reload}>Refresh<//>`;
   return html`<${Page} title="Audit log" subtitle="Committed changes and denied calls, newest first."
@@ -147,13 +142,13 @@ function EventDialog({ event, onClose }) {
   const mono = (text) => text && html`<span class="mono small">${text}</span>`;
   const items = [
     ["Time", dateTime(event.at_ms)],
-    ["Result", result(event)],
+    ["Result", resultBadge(event)],
     ["Principal", event.principal],
     ["Client (unverified)", event.caller],
     ["Client address", mono(event.address)],
     ["Resource", event.resource],
     ["Tenant", event.tenant],
-    ["Changed fields", event.fields.join(", ")],
+    ["Changed fields", changedFields(event)],
     ["Host", event.node],
     ["Log index", event.index],
     ["Request ID", mono(event.request_id)],

@@ -36,10 +36,11 @@ async function readPage(filter, known, signal) {
 
 /**
  * A daemon's own commands, such as the progress of a migration, are recorded without a service.
+ * So are sign-ins, which are the work of a user.
  * @param {AuditEvent} event
  */
 export function isInternal(event) {
-  return !event.method.includes("/");
+  return !event.method.includes("/") && !event.resource.startsWith("session");
 }
 
 /**

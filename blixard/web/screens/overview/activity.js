@@ -6,6 +6,7 @@ import { html } from "../../lib/html.js";
 import { useOperations, useVms } from "../../store/cluster.js";
 import { can } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
+import { actionsOf } from "../audit/record.js";
 import { byRelevance, stateOf, titleOf } from "../operations/describe.js";
 
 const LISTED = 6;
@@ -34,13 +35,14 @@ function AuditFeed() {
   const render = (items) => {
     // Records of the daemons' own steps have no API method of the form "Service/Method".
     const changes = items.map(({ event }) => event).filter((event) => event.index > 0 && event.method.includes("/"));
-    const entries = changes.map(({ hash, method, resource, principal, at_ms }) => {
+    const entries = changes.map((event) => {
+      const { hash, resource, principal, at_ms } = event;
       const name = resource.replace(/^[\w-]+[:/]/, "");
       const subject =
         resource.startsWith("vm") && vms.has(name) ? html`<${VmLink} name=${name} />` : html`<strong>${name}</strong>`;
       return {
         key: hash,
-        text: html`${words(method.replace(/^.*\//, "").replace(/^Backup/, "BackUp"))} ${subject}`,
+        text: html`${words(actionsOf(event)[0].replace(/^Backup/, "BackUp"))} ${subject}`,
         who: principal.replace(/ (\(|from ).*/, ""),
         ms: at_ms,
       };

@@ -1,8 +1,9 @@
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
-import { Badge, Button, Card, Loaded, Table } from "../../components/index.js";
+import { Button, Card, Loaded, Table } from "../../components/index.js";
 import { dateTime, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { actionsOf, changedFields, resultBadge } from "../audit/record.js";
 
 /** @typedef {Schema<"AuditEvent">} AuditEvent */
 
@@ -14,10 +15,10 @@ const COLUMNS = [
   {
     id: "change",
     label: "Change",
-    cell: ({ method, code, fields, principal }) => html`
-      ${words(method.split("/").at(-1) ?? "")}${" "}${code && code !== "ok" && html`<${Badge} tone="danger">${words(code)}<//>`}
-      <div class="muted small vm-text">${fields.join(", ")}</div>
-      <div class="muted small vm-text narrow-only">By ${principal}</div>
+    cell: (event) => html`
+      ${actionsOf(event).map(words).join(", ")}${" "}${event.code && event.code !== "ok" && resultBadge(event)}
+      <div class="muted small vm-text">${changedFields(event)}</div>
+      <div class="muted small vm-text narrow-only">By ${event.principal}</div>
     `,
   },
   {

@@ -102,6 +102,14 @@ events:
     tenant:
       description: The tenant of the resource.
       type: str
+    changes:
+      description: The changed settings, each with C(field), C(old) and C(new). Secrets are hidden.
+      type: list
+      elements: dict
+    actions:
+      description: What happened to a VM, a volume or an image, such as V(DeleteVm), whichever method was called.
+      type: list
+      elements: str
     fields:
       description: The fields that were changed.
       type: list
