@@ -54,6 +54,7 @@ async def test_volume_list_and_show_output(run: Run, cluster: ApiNode) -> None:
     assert (row.startswith(" data  ready  n1    20 GiB  "), row.split()[-1]) == (True, "web1")
     assert (await run("volume", "list", "--vm", "web2", "-q")).out == ""
     assert (await run("volume", "list", "-q")).out == "data\n"
+    used = " ".join(row.split()[5:-1])
     assert (await run("volume", "show", "data")).out == (
         " name         data\n"
         " tenant       default\n"
@@ -61,6 +62,7 @@ async def test_volume_list_and_show_output(run: Run, cluster: ApiNode) -> None:
         " node         n1\n"
         " size         20 GiB\n"
         " size so far  10 GiB\n"
+        f" space used   {used}\n"
         " attached to  web1\n"
     )
     shown = json.loads((await run("volume", "show", "data", "--output", "json")).out)
