@@ -247,15 +247,21 @@ awx_surveys:
       question_name: Replace
       question_description: >-
         Overwrite the VM that has the new name, even if it is unrelated to the backup. Without a new name,
-        overwrite the original VM. The overwritten VM is stopped, and loses its current disks and settings.
+        overwrite the original VM. The overwritten VM is stopped, and loses its current disks and hardware.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]
+    - variable: restore_labels_from_backup
+      question_name: Labels from the backup
+      question_description: Otherwise a copy has no labels, and an overwritten VM keeps its own.
       type: multiplechoice
       required: false
       default: "no"
       choices: ["no", "yes"]
     - variable: restore_drop_labels
       question_name: Labels to drop
-      question_description: >-
-        Keys separated by commas, or * for all. Schedules and playbooks also select a copy that keeps the labels.
+      question_description: Keys separated by commas, or * for all.
       type: text
       required: false
       default: ""
@@ -263,7 +269,16 @@ awx_surveys:
       max: 2048
     - variable: restore_keep_identity
       question_name: Keep the identity
-      question_description: Restore a deleted VM with its original UUID and addresses.
+      question_description: >-
+        Keep the original UUID and addresses of another cluster's VM, or under a new name. A deleted VM of this
+        cluster keeps them under its own name anyway.
+      type: multiplechoice
+      required: false
+      default: "no"
+      choices: ["no", "yes"]
+    - variable: restore_new_identity
+      question_name: New identity
+      question_description: Create a copy with its own UUID and addresses, even under the name of a deleted VM.
       type: multiplechoice
       required: false
       default: "no"

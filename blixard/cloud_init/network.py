@@ -37,6 +37,7 @@ _IFUPDOWN_STANZA = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S
 _EXPECTED_FORMAT = (
     "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
 )
+_ADDRESS_LIKE = re.compile(r"[0-9a-fA-F:.]{4,}")
 _ROUTE_METRIC = 100
 _GATEWAY_METRIC = 50
 _MAC_KEYS = ("macaddress", "mac_address")
@@ -130,6 +131,12 @@ def static_addresses(text: str) -> frozenset[str]:
     )
 
 
+@lru_cache(maxsize=4096)
+def mentioned_addresses(text: str) -> frozenset[str]:
+    """Return all IP addresses in a text. This is much faster than `static_addresses`."""
+    return frozenset(filter(None, map(_canonical_address, _ADDRESS_LIKE.findall(text))))
+
+
 def _address_nodes_v1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
     return (value(subnet, "address") for subnet in _subnets_v1(config))
 
@@ -151,8 +158,12 @@ def _address_nodes_v2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
 
 
 def _parse_address(node: yaml.Node | None) -> str:
+    return _canonical_address(node.value if isinstance(node, yaml.ScalarNode) else "")
+
+
+def _canonical_address(text: str) -> str:
     try:
-        address = ip_interface(node.value if isinstance(node, yaml.ScalarNode) else "").ip
+        address = ip_interface(text).ip
     except ValueError:
         return ""
     return "" if address.is_loopback or address.is_link_local else str(address)

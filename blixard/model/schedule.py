@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import asdict
+from msgspec.structs import asdict, force_setattr
 
 from blixard.model.base import Value
 from blixard.model.drill import DrillSchedule
@@ -25,14 +25,21 @@ class Retention(Value, frozen=True):
     """Which backups of each VM to keep.
 
     `last` is the number of most recent backups to keep. `daily` is the number of days for which the
-    best backup of the day is kept. Only days that have a backup count. `weekly` and `monthly`
-    work in the same way. If all fields are 0, every backup is kept.
+    best backup of the day is kept. Only days that have a backup count. `weekly`, `monthly` and
+    `yearly` work in the same way. If all fields are 0, every backup is kept. A `yearly` of 0 is
+    omitted.
     """
 
     last: int = 0
     daily: int = 0
     weekly: int = 0
     monthly: int = 0
+    yearly: int | UnsetType = UNSET
+
+    def __post_init__(self) -> None:
+        # Rules without `yearly` must equal, and be encoded like, those of earlier versions.
+        if self.yearly == 0:
+            force_setattr(self, "yearly", UNSET)
 
     @property
     def summary(self) -> str:

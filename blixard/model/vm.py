@@ -270,6 +270,7 @@ class VmSpec(Value, frozen=True):
     video: Video = Video.VGA
     cloud_init_seed: CloudInitSeed = CloudInitSeed.ALWAYS
     dhcp_identifier: DhcpIdentifier = DhcpIdentifier.AUTO
+    allow_duplicate_addresses: bool = False
 
     def has_seed(self, *, has_user_data: bool) -> bool:
         """Return whether the guest sees a seed. A stored spec does not contain its user-data."""

@@ -47,6 +47,14 @@ class Change(StrEnum):
     NEVER = "never"  # only by deleting the VM and creating it again
 
 
+class FieldClass(StrEnum):
+    """What a field describes, which decides its value after a clone, a restore or an undelete."""
+
+    HARDWARE = "hardware"  # follows the disks
+    IDENTITY = "identity"  # belongs to one machine, so a copy gets its own
+    POLICY = "policy"  # the operator's current choice, which older disks do not take back
+
+
 class FieldType(StrEnum):
     """The type of a field as users see it."""
 
@@ -111,6 +119,9 @@ class Field(Value, frozen=True):
     help: str
     example: str
     change: Change
+    field_class: FieldClass
+    is_copied: bool = False
+    """Whether a copy keeps this policy: true if it confines the guest, or enrols it in nothing."""
     unit: str = ""
     default: int | str | None = None
     default_text: str = ""
@@ -173,6 +184,7 @@ _IO_LIMIT_EFFECT = (
 FIELDS: tuple[Field, ...] = (
     Field(
         name="name",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.STRING,
         help="Name of the VM, unique in the cluster: a DNS label.",
         example="web1",
@@ -188,6 +200,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="description",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.STRING,
         help="Free-form description of the VM, which may have several lines.",
         example="front end of the shop",
@@ -200,6 +214,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="labels",
+        field_class=FieldClass.POLICY,
         type=FieldType.STRING_MAP,
         help="Key-value pairs for selecting VMs. A given mapping replaces the existing labels.",
         example="{role: web, stage: prod}",
@@ -209,6 +224,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="image",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.STRING,
         help=(
             "Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version "
@@ -229,6 +245,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="vcpus",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.INTEGER,
         help=(
             "Number of virtual CPUs. An increase up to max_vcpus applies to a running guest "
@@ -247,6 +264,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="memory_mib",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.INTEGER,
         help=(
             "Memory of the guest. The default rises to the minimum that the image asks for. "
@@ -268,6 +286,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="disk_mib",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.INTEGER,
         help=(
             "Size of the root disk, at least the size of the image. The disk can grow but not "
@@ -285,6 +304,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="nics",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.NIC_LIST,
         help=(
             "Network interfaces. Network 'user' allows only outbound connections through the "
@@ -310,6 +330,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="hostname",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.STRING,
         help="Host name that cloud-init gives the guest.",
         example="web1",
@@ -321,6 +342,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="user_data",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.STRING,
         help=(
             "cloud-init user-data. The guest reads it at the first boot, and again after "
@@ -352,6 +374,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="network_config",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.STRING,
         help=(
             "cloud-init network-config (version 1 or 2), which replaces the image's network "
@@ -370,13 +393,14 @@ FIELDS: tuple[Field, ...] = (
         module_notes=(
             "A string or a mapping. By default, a VM with several interfaces uses DHCP on all of "
             "them, and a VM with one interface uses the image's configuration.\n"
-            "A clone inherits the configuration of its source VM, updated with the clone's MAC "
-            "addresses. An empty string removes the configuration of a VM that gets a static "
+            "A clone inherits a configuration without static addresses, updated with the clone's "
+            "MAC addresses. An empty string removes the configuration of a VM that gets a static "
             "address in the same task."
         ),
     ),
     Field(
         name="firmware",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help="Firmware of the guest: bios or uefi. The image must support it.",
         example="uefi",
@@ -389,6 +413,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="graphics",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help=(
             "Remote display of the guest's screen: none or vnc. The display is accessible only "
@@ -408,6 +433,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="max_vcpus",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.INTEGER,
         help="Maximum number of virtual CPUs that the guest can have without a restart.",
         example="4",
@@ -421,6 +447,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="max_memory_mib",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.INTEGER,
         help=(
             "Maximum memory that the guest can have without a restart. The node must have this "
@@ -439,6 +466,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="disks",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.DISK_LIST,
         help=(
             "Volumes to attach as additional disks. The guest sees each as "
@@ -459,6 +487,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="cdrom",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.STRING,
         help=(
             "Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO "
@@ -476,6 +505,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="autostart",
+        field_class=FieldClass.POLICY,
         type=FieldType.CHOICE,
         help=(
             "Whether the VM starts after its host boots: previous (if it was running before), "
@@ -496,6 +526,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="autostart_order",
+        field_class=FieldClass.POLICY,
         type=FieldType.INTEGER,
         help=(
             "Start order after a host boot or a failover. The VM waits for the VMs with a lower "
@@ -511,6 +542,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="autostart_delay_seconds",
+        field_class=FieldClass.POLICY,
         type=FieldType.INTEGER,
         help=(
             "Delay after a host boot or a failover between the start of this VM and the start of "
@@ -529,6 +561,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="placement",
+        field_class=FieldClass.POLICY,
         type=FieldType.PLACEMENT,
         help=(
             "Placement constraints. VMs of a tenant that list the same group in apart run on "
@@ -548,6 +581,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="os",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help=(
             "Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 "
@@ -571,6 +605,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="disk_bus",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help=(
             "Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or "
@@ -588,6 +623,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="nic_model",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help="Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139.",
         example="e1000e",
@@ -600,6 +636,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="clock",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help="Time base of the hardware clock: utc, or local for the node's time zone.",
         example="local",
@@ -611,6 +648,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="tpm",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.BOOLEAN,
         help="Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later.",
         example="true",
@@ -627,6 +665,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="secure_boot",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.BOOLEAN,
         help=(
             "Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or "
@@ -642,6 +681,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="hyperv",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.BOOLEAN,
         help="Enable Hyper-V features, which improve the performance and timekeeping of Windows.",
         example="true",
@@ -652,6 +692,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="drivers",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.STRING,
         help=(
             "Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. "
@@ -670,6 +711,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="protect",
+        field_class=FieldClass.POLICY,
         type=FieldType.PROTECT,
         help=(
             "Replication of the VM's disks for failover. copies is the number of replicas on "
@@ -684,6 +726,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="quiesce_replicas",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.CHOICE,
         help=(
             "Whether the guest agent freezes the file systems each time a replica is updated: "
@@ -698,6 +742,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="quiesce_backups",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.CHOICE,
         help=(
             "Whether the guest agent freezes the file systems for a backup: auto (if the agent "
@@ -711,6 +757,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="ha",
+        field_class=FieldClass.POLICY,
         type=FieldType.CHOICE,
         help=(
             "High availability: none, or restart to restart the VM on another node when its host "
@@ -732,6 +779,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="max_loss_seconds",
+        field_class=FieldClass.POLICY,
         type=FieldType.INTEGER,
         help=(
             "Largest replication lag at which the VM fails over automatically. An older replica "
@@ -752,6 +800,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="on_crash",
+        field_class=FieldClass.POLICY,
         type=FieldType.CHOICE,
         help=(
             "What happens when the guest crashes: stop, or restart on the same node with a "
@@ -771,6 +820,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="image_streaming",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.CHOICE,
         help=(
             "Whether a new VM starts while its node is still fetching the image: enabled, "
@@ -793,6 +844,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="disk_limit_mib_per_second",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.INTEGER,
         help=(
             "Limit for the data that the guest reads and writes per second, on the root disk and "
@@ -813,6 +866,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="disk_limit_iops",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.INTEGER,
         help=(
             "Limit for the guest's read and write operations per second, on the root disk and all "
@@ -832,6 +887,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="network_limit_mbit_per_second",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.INTEGER,
         help=(
             "Limit for the rate of each network interface, in each direction. Not available on "
@@ -852,6 +909,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="pool",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.STRING,
         help=(
             "Storage pool of the root disk and of new volumes; default is the node's data "
@@ -869,6 +928,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="security_groups",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.NAME_LIST,
         help=(
             "Security groups that filter the traffic of all of the VM's interfaces. A VM without "
@@ -890,6 +951,8 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="dns_servers",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
         type=FieldType.NAME_LIST,
         help=(
             "IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if "
@@ -910,6 +973,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="generation_id",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.BOOLEAN,
         help=(
             "Give the guest a VM generation ID, which changes at each snapshot revert, restore, "
@@ -926,6 +990,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="smbios_uuid",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.STRING,
         help=(
             "System UUID that the guest sees, on which licences can depend. If empty, the guest "
@@ -942,6 +1007,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="smbios_serial",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.STRING,
         help="System serial number that the guest sees, in ASCII. A clone does not inherit it.",
         example="SN-2041",
@@ -955,6 +1021,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="secure_boot_2023",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.BOOLEAN,
         help=(
             "Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next "
@@ -970,6 +1037,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="deletion_protection",
+        field_class=FieldClass.POLICY,
         type=FieldType.BOOLEAN,
         help="Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.",
         example="true",
@@ -983,6 +1051,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="boot_order",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.NAME_LIST,
         help=(
             "Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or "
@@ -998,6 +1067,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="cpu_model",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.STRING,
         help=(
             "CPU that the guest sees: a named model such as EPYC-Rome, or host for the host's CPU "
@@ -1015,6 +1085,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="hardware_revision",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.INTEGER,
         help=(
             "Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free "
@@ -1030,6 +1101,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="devices",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.NAME_LIST,
         help=(
             "Device classes. The VM gets one PCI or USB device of its host for each entry, and "
@@ -1050,6 +1122,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="video",
+        field_class=FieldClass.HARDWARE,
         type=FieldType.CHOICE,
         help=(
             "Video card of the guest: vga or none. Some guests, such as Debian 13's cloud image, "
@@ -1066,6 +1139,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="cloud_init_seed",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.CHOICE,
         help=(
             "When the guest gets a cloud-init seed: always, or auto for only with user-data, a "
@@ -1084,6 +1158,7 @@ FIELDS: tuple[Field, ...] = (
     ),
     Field(
         name="dhcp_identifier",
+        field_class=FieldClass.IDENTITY,
         type=FieldType.CHOICE,
         help=(
             "How the guest identifies itself to a DHCP server: auto leaves that to the guest, and "
@@ -1095,6 +1170,22 @@ FIELDS: tuple[Field, ...] = (
         default=DhcpIdentifier.AUTO,
         group=Group.FIRST_BOOT,
         version_added="0.19.0",
+    ),
+    Field(
+        name="allow_duplicate_addresses",
+        field_class=FieldClass.POLICY,
+        type=FieldType.BOOLEAN,
+        help=(
+            "Allow an address that another VM has in its network-config, uses as its gateway or "
+            "still has in its guest, as for a router or a cold standby. Two interfaces can never "
+            "have the same static address."
+        ),
+        example="true",
+        change=Change.LIVE,
+        default=False,
+        group=Group.NETWORK,
+        version_added="0.20.0",
+        label="Allow duplicate addresses",
     ),
 )
 

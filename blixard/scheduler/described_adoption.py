@@ -26,6 +26,7 @@ from blixard.model.tenant import stored
 from blixard.model.vm import DiskSpec, SnapshotState, VmSpec
 from blixard.model.volume import MIB, VolumeRecord
 from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.inheritance import with_policy_of_copy
 from blixard.scheduler.vm.machine_layout import restored_layout
 from blixard.scheduler.vm.undelete import missing_networks, plan_undelete
 from blixard.scheduler.vm.update import DesiredVm
@@ -236,6 +237,8 @@ def _described_spec(
     validate.tenant(former.owner)
     spec = replace(former.spec, name=name, disks=(), user_data=adoption.user_data or "")
     validate.stored_vm_spec(spec, frozenset({"nics", "security_groups", "labels"}))
+    if name != former.name:
+        spec = with_policy_of_copy(spec)
     vm = replace(former, name=name, uuid=adoption.disk.uuid, node=adoption.node, spec=spec)
     missing = missing_networks(state, vm) + [
         f"security group {group} does not exist"

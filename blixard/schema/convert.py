@@ -137,9 +137,9 @@ def _field_converter(proto_field: FieldDescriptor, hint: Any, default: Any) -> _
         return _FieldConverter(
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
         )
-    if UnsetType in typing.get_args(hint):  # a tuple, a bool or an enum that is UNSET when empty
+    if UnsetType in typing.get_args(hint):  # a tuple, bool, int or enum that is UNSET when empty
         kind = typing.get_origin(hint.__args__[0]) or hint.__args__[0]
-        empty = kind() if kind in {tuple, bool} else None
+        empty = kind() if kind in {tuple, bool, int} else None
         inner = _field_converter(proto_field, hint.__args__[0], empty)
         return _FieldConverter(
             name, lambda m, v: inner.put(m, v or empty), lambda m: inner.get(m) or UNSET

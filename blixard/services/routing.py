@@ -18,6 +18,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Effect, Kind, Routing
 from blixard.services.audit.merge import merge_events
+from blixard.services.backup.restore_placement import needs_placement, place_restore
 from blixard.services.backup.routing import follow_migrations, should_open_store_locally, store_node
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
@@ -26,6 +27,7 @@ from blixard.services.guest.console_handoff import is_console_stream, stream_acr
 from blixard.services.overload import LoadShedder
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 
 _TOKEN_CHANGES = (r.CreateTokenRequest, r.RevokeTokenRequest, r.CreateEnrolmentRequest)
@@ -273,6 +275,10 @@ class Router:
         find = {Routing.VM_NODE: _vm_node, Routing.STORE_NODE: store_node}.get(where, _image_node)
         visible_state = self._pipeline.context_for(call.principal).state
         node = find(visible_state, self._node_ctx.node, call.request)
+        if needs_placement(visible_state, call.request) and upgrade_is_finished(visible_state):
+            if call.entry_node:
+                return 0  # The entry node has chosen this node.
+            node = await place_restore(self._pipeline.admit(call), node)
         if node == self._node_ctx.node:
             return 0
         if where is Routing.STORE_NODE and await should_open_store_locally(

@@ -33,6 +33,8 @@ def undelete(state: ClusterState, command: c.Command, body: UndeleteVm) -> tuple
 def undeleted_record(state: ClusterState, body: UndeleteVm) -> VmRecord:
     """Return the record that the command gives the VM."""
     vm = state.deleted_vms[body.uuid].vm
-    undeleted = retention.with_settings(state, vm, body.name, body)
+    undeleted = retention.with_settings(
+        state, replace(vm, spec=body.spec or vm.spec), body.name, body
+    )
     undeleted = replace(undeleted, revision=vm.revision + 1, was_undeleted=True)
     return with_later_volumes(vm, undeleted) if vm.spec.disks else undeleted

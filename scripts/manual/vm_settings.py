@@ -12,6 +12,7 @@ from blixard.model.vm_fields import (
     SETTINGS,
     Change,
     Field,
+    FieldClass,
     FieldType,
     Group,
     Kind,
@@ -20,6 +21,21 @@ from manual import collection
 
 _ORIGIN = "blixard/model/vm_fields.py"
 _IN_GROUP_ORDER = [field for group in Group for field in FIELDS if field.group is group]
+_CLASS_ROWS = {
+    (FieldClass.HARDWARE, False): (
+        "hardware",
+        ("copied", "from the backup", "kept", "kept", "current"),
+    ),
+    (FieldClass.IDENTITY, False): (
+        "identity",
+        ("new", "from the backup, with the current addresses", "kept", "kept", "current"),
+    ),
+    (FieldClass.POLICY, False): ("policy", ("default", "current", "kept", "default", "current")),
+    (FieldClass.POLICY, True): (
+        "policy that a copy keeps",
+        ("copied", "current", "kept", "kept", "current"),
+    ),
+}
 _OPTION_TYPES = {FieldType.INTEGER: "int", FieldType.BOOLEAN: "bool", FieldType.NAME_LIST: "list"}
 _UNIT_NOTES = {
     Kind.SIZE: "In MiB or with a unit, such as V(512MiB) or V(2GiB).",
@@ -160,3 +176,20 @@ def guide_table() -> list[str]:
                 names.setdefault(field.takes_effect or usual, []).append(f"`{field.name}`")
     rows = [f"| {', '.join(fields)} | {text} |" for text, fields in names.items()]
     return ["| field | takes effect |", "|---|---|", *rows]
+
+
+def class_table() -> list[str]:
+    """Return the table that says what each field holds after a clone, a restore or an undelete."""
+    rows = [
+        "| class | fields | clone, restored copy | restore in place "
+        "| restore of a deleted VM, undelete "
+        "| undelete under a new name | revert |",
+        "|---|---|---|---|---|---|---|",
+    ]
+    for (field_class, is_copied), (title, effects) in _CLASS_ROWS.items():
+        fields = (
+            f for f in _IN_GROUP_ORDER if (f.field_class, f.is_copied) == (field_class, is_copied)
+        )
+        names = ", ".join(f"`{field.name}`" for field in fields)
+        rows.append(f"| {title} | {names} | {' | '.join(effects)} |")
+    return rows

@@ -287,10 +287,10 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
     validate=lambda given: mapping(given["label"], "--label"),
     resolve_arguments=_resolve_backup,
     option_groups={
-        "Target options": "--name --keep-identity --node --tenant --start",
+        "Target options": "--name --keep-identity --new-identity --node --tenant --start",
         "Replacement options": "--replace --discard-disks --host-is-off --from --yes",
         "Configuration options": "--network --label --labels --drop-label --no-labels "
-        "--without-user-data",
+        "--labels-from-backup --without-user-data",
     },
 )
 async def restore(
@@ -307,8 +307,8 @@ async def restore(
         bool,
         typer.Option(
             "--replace",
-            help="Restore over the existing VM, which must be stopped. Its current disks are "
-            "deleted.",
+            help="Restore over the existing VM, which must be stopped. The VM keeps its labels, "
+            "replicas and other policy.",
         ),
     ] = False,
     host_is_off: Annotated[
@@ -331,7 +331,15 @@ async def restore(
         bool,
         typer.Option(
             "--keep-identity",
-            help="Keep the original UUID, cloud-init instance, and MAC and IP addresses.",
+            help="Keep the original UUID, cloud-init instance, and MAC and IP addresses. Default "
+            "for a deleted VM of this cluster under its own name.",
+        ),
+    ] = False,
+    new_identity: Annotated[
+        bool,
+        typer.Option(
+            "--new-identity",
+            help="Create a copy with its own UUID and addresses. Default under a new name.",
         ),
     ] = False,
     keep_volumes: Annotated[
@@ -371,12 +379,16 @@ async def restore(
     ] = None,
     drop_label: Annotated[
         list[str] | None,
-        typer.Option(
-            "--drop-label", metavar="KEY", help="Omit this label of the backup. Repeatable."
-        ),
+        typer.Option("--drop-label", metavar="KEY", help="Omit this label. Repeatable."),
     ] = None,
-    no_labels: Annotated[
-        bool, typer.Option("--no-labels", help="Omit all labels of the backup.")
+    no_labels: Annotated[bool, typer.Option("--no-labels", help="Omit all labels.")] = False,
+    labels_from_backup: Annotated[
+        bool,
+        typer.Option(
+            "--labels-from-backup",
+            help="Use the backup's labels. Default: a copy has none, and a replaced VM keeps its "
+            "own.",
+        ),
     ] = False,
     store: Store = "",
     node: Node = "",
@@ -404,9 +416,10 @@ async def restore(
 ) -> None:
     """Restore a VM from a backup.
 
-    The VM is created on the node that reads the backup (see --node), and stays stopped unless you
-    pass --start or --live. To start a VM from its replica after a host failure, use
-    'blixard vm recover' instead: a replica is usually newer, and needs no copying.
+    A deleted VM returns as itself, and a VM with a new name is a copy. Without --node, the VM is
+    placed like a new VM. It stays stopped unless you pass --start or --live. To start a VM from its
+    replica after a host failure, use 'blixard vm recover' instead: a replica is usually newer, and
+    needs no copying.
 
     Examples:
         blixard vm backup restore web1 --name web1-yesterday
@@ -423,6 +436,8 @@ async def restore(
         "host_is_off": host_is_off,
         "from_node": from_node,
         "keep_identity": keep_identity,
+        "new_identity": new_identity,
+        "labels_from_backup": labels_from_backup,
         "keep_volumes": keep_volumes,
         "discard_disks": discard_disks,
         "live": live,
@@ -600,6 +615,8 @@ def _restore_hint(error: BlixardError, name: str) -> str:
         return "--name NAME makes a new VM; --replace overwrites the existing VM"
     if error.reason == Reason.VM_NOT_STOPPED:
         return f"blixard vm stop {name}"
+    if error.field == "keep_identity" and "new_identity" in error.message:
+        return "add --keep-identity for the same machine, or --new-identity for a copy"
     if error.field == "without_user_data":
         return "add --without-user-data; see docs/guides/restore.md"
     if error.field.endswith(".network"):

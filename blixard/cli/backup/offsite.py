@@ -31,7 +31,8 @@ def _count_option(help_text: str) -> Any:
 @command(
     "vm backup offsite set",
     option_groups={
-        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly --lock-days",
+        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly --keep-yearly "
+        "--lock-days",
         "Content options": "--store --cluster-state --allow-unencrypted",
     },
 )
@@ -59,6 +60,9 @@ async def set_(
     ] = None,
     keep_monthly: Annotated[
         int | None, _count_option("Keep one backup per month for N months.")
+    ] = None,
+    keep_yearly: Annotated[
+        int | None, _count_option("Keep one backup per year for N years.")
     ] = None,
     lock_days: Annotated[
         int | None,
@@ -109,7 +113,9 @@ async def set_(
         "paused": paused,
     }
     counts = zip(
-        Retention.__struct_fields__, (keep_last, keep_daily, keep_weekly, keep_monthly), strict=True
+        Retention.__struct_fields__,
+        (keep_last, keep_daily, keep_weekly, keep_monthly, keep_yearly),
+        strict=True,
     )
     given = {field: value for field, value in options.items() if value is not None}
     keep = {rule: count for rule, count in counts if count is not None}

@@ -41,7 +41,7 @@ def _count_option(help_text: str) -> Any:
     option_groups={
         "VM selection options": "--vm --label --labels --all --tenant",
         "Timing options": "--every --at --weekdays --time-zone --pause",
-        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly",
+        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly --keep-yearly",
         "Restore drill options": "--drill-every --drill-console-text --drill-command "
         "--drill-timeout --no-drills",
     },
@@ -95,6 +95,9 @@ async def set_(
     ] = None,
     keep_monthly: Annotated[
         int | None, _count_option("Keep one backup per month for N months.")
+    ] = None,
+    keep_yearly: Annotated[
+        int | None, _count_option("Keep one backup per year for N years.")
     ] = None,
     drill_every: Annotated[
         int | None,
@@ -154,6 +157,7 @@ async def set_(
         "daily": keep_daily,
         "weekly": keep_weekly,
         "monthly": keep_monthly,
+        "yearly": keep_yearly,
     }
     drill = {
         "every_seconds": drill_every,

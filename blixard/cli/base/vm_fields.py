@@ -158,6 +158,7 @@ DnsServers = Annotated[list[str] | None, _option("dns_servers")]
 PoolOption = Annotated[str | None, _option("pool")]
 Bus = Annotated[DiskBus | None, _option("disk_bus")]
 Model = Annotated[NicModel | None, _option("nic_model")]
+AllowDuplicateAddresses = Annotated[bool | None, _option("allow_duplicate_addresses")]
 Tpm = Annotated[bool | None, _option("tpm")]
 
 Labels = Annotated[

@@ -60,6 +60,7 @@ async def clone(
     label: vm_fields.Labels = None,
     nic: Nics = None,
     dns_server: vm_fields.DnsServers = None,
+    allow_duplicate_addresses: vm_fields.AllowDuplicateAddresses = None,
     hostname: vm_fields.Hostname = None,
     user_data: vm_fields.UserData = None,
     network_config: vm_fields.NetworkConfig = None,
@@ -71,8 +72,8 @@ async def clone(
     """Create a copy of a VM with a new identity.
 
     A running guest keeps running, and its disks are copied at a single point in time. The clone
-    gets its own host name and network addresses. Other settings are those of the source VM, unless
-    you override them.
+    gets the source's hardware, and its own host name and network addresses. It gets no labels,
+    replicas or high availability, and does not repeat user-data that the source has run.
 
     Examples:
         blixard vm clone web1 web2 --memory 4GiB --start
@@ -90,6 +91,7 @@ async def clone(
         labels=mapping(label, "--label") if label else None,
         nics=tuple(nic) if nic else None,
         **vm_fields.setting_values({"dns_server": dns_server}),
+        allow_duplicate_addresses=allow_duplicate_addresses,
         hostname=hostname,
         user_data=user_data,
         network_config=network_config,

@@ -29,6 +29,7 @@ Uuid = Annotated[
     str,
     typer.Option("--uuid", metavar="UUID", help="Required if several deleted VMs have the name."),
 ]
+_AS_HELP = "New name of the VM, which then has no labels, replicas or high availability."
 
 
 @command("cluster retention")
@@ -83,7 +84,7 @@ async def undelete(
     session: Session,
     name: Name,
     uuid: Uuid = "",
-    new_name: Annotated[str, typer.Option("--as", metavar="NAME", help="New name of the VM.")] = "",
+    new_name: Annotated[str, typer.Option("--as", metavar="NAME", help=_AS_HELP)] = "",
     without_nics: Annotated[
         bool,
         typer.Option(

@@ -185,6 +185,7 @@ class VmBackupCalls(Calls):
         new_name: str = "",
         replace: bool = False,
         keep_identity: bool = False,
+        new_identity: bool = False,
         keep_volumes: bool = False,
         discard_disks: bool = False,
         live: bool = False,
@@ -197,6 +198,7 @@ class VmBackupCalls(Calls):
         from_node: str = "",
         new_labels: Mapping[str, str] | None = None,
         drop_labels: Sequence[str] = (),
+        labels_from_backup: bool = False,
         pool: str = "",
         progress: Progress | None = None,
         on_backup: Callable[[str], None] | None = None,
@@ -204,15 +206,15 @@ class VmBackupCalls(Calls):
     ) -> Vm:
         """Restore the VM `name` from a backup, by default its newest good backup.
 
-        By default a new VM is created, named `new_name` if that is given, and otherwise `name`.
-        `keep_identity` gives the new VM the original UUID, MACs and addresses. With `replace`, the
-        backup's disks and definition instead overwrite the existing VM of that name, which must be
-        stopped. Use `wait_vm` to wait until the VM is ready. `on_backup` is called with the ID of
-        the backup that was used and, without `backup`, `on_selection` with the reason for the
-        choice, unless a warning gives that reason.
+        A deleted VM of this cluster returns as itself under its own name, and a VM with a
+        `new_name` is a copy. `keep_identity` and `new_identity` override that choice. With
+        `replace`, the backup's disks and hardware instead overwrite the existing VM of that name,
+        which must be stopped. Use `wait_vm` to wait until the VM is ready. `on_backup` is called
+        with the ID of the backup that was used and, without `backup`, `on_selection` with the
+        reason for the choice, unless a warning gives that reason.
 
-        The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
-        omit; ``*`` omits all of them.
+        A copy starts without labels, and a replaced VM with its own, unless `labels_from_backup` is
+        set. `drop_labels` names the labels to omit, or ``*`` for all. `new_labels` are then added.
 
         :param discard_disks: delete the replaced disks, instead of keeping them as an old disk.
         :param live: start the VM at once, and return while its disks are still being copied.
@@ -230,6 +232,8 @@ class VmBackupCalls(Calls):
             new_name=new_name,
             replace=replace,
             keep_identity=keep_identity,
+            new_identity=new_identity,
+            labels_from_backup=labels_from_backup,
             keep_volumes=keep_volumes,
             discard_disks=discard_disks,
             live=live,

@@ -930,7 +930,7 @@ def encode(command: Command) -> bytes:
         command = replace(command, body=body)
     if isinstance(body, CreateVm | ImportVm):
         command = replace(command, body=replace(body, vm=stored(body.vm)))
-    elif isinstance(body, ChangeVm):
+    elif isinstance(body, ChangeVm | deleted_vms.UndeleteVm) and body.spec:
         command = replace(command, body=replace(body, spec=stored_spec(body.spec)))
     elif isinstance(body, CatchUp):
         description = stored_description(body.description)

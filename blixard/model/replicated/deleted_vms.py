@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import DiskSpec, NicSpec
+from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 
 
 class DeletedVmRecord(Value, frozen=True):
@@ -45,7 +47,7 @@ class UndeleteVm(Value, frozen=True, tag="undelete_vm"):
     """Turns a deleted VM at `expect_revision` into a stopped VM.
 
     The other fields replace the parts of the spec that refer to resources which the deletion has
-    released.
+    released. `spec` first replaces the whole spec of a VM that returns under another name.
     """
 
     uuid: str
@@ -55,6 +57,7 @@ class UndeleteVm(Value, frozen=True, tag="undelete_vm"):
     network_config: str = ""
     security_groups: tuple[str, ...] = ()
     disks: tuple[DiskSpec, ...] = ()
+    spec: VmSpec | UnsetType = UNSET
 
 
 class PurgeDeletedVm(Value, frozen=True, tag="purge_deleted_vm"):

@@ -58,10 +58,12 @@ class SnapshotScope(Value, frozen=True):
 
     :param disk_only: the snapshot omits the memory, even if the guest is on.
     :param later_volumes: the VM's volumes that were attached after the snapshot.
+    :param addresses: the fixed IP addresses of the saved guest, which the VM may give up later.
     """
 
     disk_only: bool = False
     later_volumes: tuple[str, ...] = ()
+    addresses: tuple[str, ...] | UnsetType = UNSET
 
 
 class RevertOrder(Value, frozen=True):

@@ -131,18 +131,20 @@ class RestoreVmRequest(Value, frozen=True):
     `replace` and without an ID, only backups that this cluster took of the VM `name` are
     considered.
 
-    By default a new VM is created. Its name is `new_name`, or the original name if `new_name` is
-    empty. With `replace`, the stopped VM of that name gets the backup's disks and definition
-    instead. `keep_identity` gives a new VM the old UUID (which is also its cloud-init instance ID),
-    MACs, addresses and forwarded ports. `tenant` is the owner of a new VM; empty uses the backup's
-    tenant. `networks` has one network per interface, or one for all interfaces.
+    Without `replace`, a VM is created under `new_name`, or under the original name if `new_name` is
+    empty. A deleted VM of this cluster returns as itself under its own name: with its UUID (which
+    is also its cloud-init instance ID), addresses, forwarded ports and policy. Any other VM is a
+    copy. `keep_identity` and `new_identity` override that choice, and another cluster's backup
+    needs one of them under its own name. With `replace`, the stopped VM of that name gets the
+    backup's disks and hardware, and keeps its policy. `tenant` is the owner of a new VM; empty uses
+    the backup's tenant. `networks` has one network per interface, or one for all interfaces.
 
     `host_is_off` requires `replace`, and confirms that the host of the existing VM is off. The VM
     is then restored on `node`. `from_node` names the host that is off; the restore is rejected if
     the existing VM is not on `from_node`.
 
-    The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
-    omit; ``*`` omits all of them.
+    A copy starts without labels, and a replaced VM with its own, unless `labels_from_backup` is
+    set. `drop_labels` names the labels to omit, or ``*`` for all. `new_labels` are then added.
 
     `pool` is the storage pool for all disks. Empty keeps the pools of a replaced VM, and otherwise
     uses the backup's pool. With `detach`, the restore continues if the caller closes the stream.
@@ -175,6 +177,8 @@ class RestoreVmRequest(Value, frozen=True):
     keep_volumes: bool = False
     live: bool = False
     discard_disks: bool = False
+    new_identity: bool = False
+    labels_from_backup: bool = False
 
 
 class RestoreVmProgress(Value, frozen=True):

@@ -14,8 +14,9 @@ from blixard.model.vm import Power, Vm, VmSpec
 class CloneVmRequest(Value, frozen=True):
     """Clones the VM `name`. `spec.name` is the name of the clone.
 
-    Other fields that are given in `spec` override the source VM's values. `from_snapshot` is the
-    snapshot whose disks are copied; empty copies the current disks.
+    The clone has the source's hardware, but not its identity, labels, replicas or high
+    availability. Fields that are given in `spec` override that. `from_snapshot` is the snapshot
+    whose disks are copied; empty copies the current disks.
     """
 
     name: str = ""

@@ -10,13 +10,12 @@ from msgspec.structs import replace
 
 from blixard.cloud_init.network import generate_config
 from blixard.model.drill import PASSED_CHECKS_MAX, DrillResult, DrillSchedule
-from blixard.model.ha import HaMode, OnCrash
 from blixard.model.operation import OperationKind
 from blixard.model.placement import PlacementSpec
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
-from blixard.model.standby import Protect
 from blixard.model.vm import USER_NETWORK, Autostart, NicSpec, VmSpec
+from blixard.scheduler.vm.inheritance import with_policy_of_copy
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.backup.drills import results_of
@@ -45,9 +44,8 @@ def temporary_spec(original: VmSpec, name: str, original_name: str) -> VmSpec:
     The interfaces use QEMU's user networking, which needs no address and no network on the host.
     """
     return replace(
-        original,
+        with_policy_of_copy(original),
         description=f"Temporary VM of a restore drill of {original_name}",
-        labels={},
         network_config=original.network_config or _fixed_addresses_config(original),
         nics=tuple(NicSpec(USER_NETWORK, nic.mac) for nic in original.nics),
         disks=tuple(
@@ -58,12 +56,7 @@ def temporary_spec(original: VmSpec, name: str, original_name: str) -> VmSpec:
         devices=(),
         network_limit_mbit_per_second=0,
         placement=PlacementSpec(),
-        protect=Protect(),
-        ha=HaMode.NONE,
-        max_loss_seconds=0,
-        on_crash=OnCrash.STOP,
         autostart=Autostart.NEVER,
-        deletion_protection=False,
     )
 
 

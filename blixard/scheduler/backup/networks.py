@@ -15,6 +15,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.scheduler.vm.addresses import assign_addresses
 from blixard.scheduler.vm.nics import check_nics
+from blixard.scheduler.vm.spec_checks import check_network_limit
 from blixard.scheduler.vm.static_addresses import check_nic
 from blixard.state.cluster import ClusterState
 from blixard.state.network import security_groups, usage
@@ -59,13 +60,11 @@ def fall_back_to_current_nics(
     restored = replace(replaced_vm, spec=spec)
     try:
         check_nics(state, state.nodes[restored.node], None, spec.nics)
+        check_network_limit(spec)
         usage.check(state, restored, None)
         security_groups.check_vm(state, restored, None)
     except (BlixardError, Refused) as error:
-        current = replaced_vm.spec
-        # The backup's rate limit may not be enforceable on the current networks.
-        limit = current.network_limit_mbit_per_second
-        spec = replace(spec, nics=current.nics, network_limit_mbit_per_second=limit)
+        spec = replace(spec, nics=replaced_vm.spec.nics)
         return spec, (f"the VM keeps its current interfaces, because {_cause(error)}",)
     return spec, ()
 

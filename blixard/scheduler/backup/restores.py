@@ -18,7 +18,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.scheduler.placement.platform import start_blocker
-from blixard.scheduler.vm import identity, nics, static_addresses
+from blixard.scheduler.vm import identity, static_addresses
 from blixard.scheduler.vm.clones import cloned_volume_name
 from blixard.state.backup.restores import takeover_blocker
 from blixard.state.cluster import ClusterState
@@ -62,33 +62,14 @@ def adapt_spec(
     :param lost_node: the node of `replaced_vm`, if its host is off.
     """
     warnings: list[str] = []
-    hostname = (
-        ""
-        if backup_spec.hostname == backup_spec.name and not keep_identity
-        else backup_spec.hostname
-    )
     replaced_spec = None if replaced_vm is None else replaced_vm.spec
-    spec = replace(
-        identity.for_restore(backup_spec, replaced_spec, keep_identity=keep_identity),
-        name=name,
-        hostname=hostname,
-        nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),
-    )
-    if replaced_spec is not None and replaced_spec.static_ips:
-        spec = replace(spec, dns_servers=replaced_spec.dns_servers)
-        if spec.static_ips and not replaced_spec.network_config:
-            spec = replace(spec, network_config="")  # It would override the static addresses.
+    spec = identity.for_restore(backup_spec, replaced_spec, keep_identity=keep_identity)
+    # A stored '' means that the VM's node has yet to assign an address.
+    new_nics = tuple(replace(nic, address=nic.address or UNSET) for nic in spec.nics)
+    spec = replace(spec, name=name, nics=new_nics)
     warnings += identity.copy_warnings(backup_spec, spec)
     if replaced_vm is None:
         warnings += static_addresses.copy_warnings(backup_spec, spec)
-    if (
-        replaced_vm is not None
-        and (groups := replaced_vm.spec.security_groups) != spec.security_groups
-    ):
-        # Keep the current groups. The backup's groups may be more permissive, may have been
-        # deleted, or may belong to a former tenant.
-        spec = replace(spec, security_groups=groups)
-        warnings.append(f"the VM keeps its current security groups: {', '.join(groups) or 'none'}")
     has_lost_disks = replaced_vm is not None and bool(lost_disks(replaced_vm))
     for drive in ("cdrom", "drivers"):
         if disc := getattr(backup_spec, drive):
@@ -184,19 +165,6 @@ def survivor_warnings(vm: VmRecord, restored_volumes: Collection[str]) -> tuple[
     )
 
 
-def identity_warnings(old: Sequence[NicSpec], new: Sequence[NicSpec]) -> tuple[str, ...]:
-    """Warn about the addresses and ports that a deleted VM loses if it is restored as a new VM."""
-    kept = {nic.address for nic in new}
-    lost = [f"address {nic.address}" for nic in old if nic.address and nic.address not in kept]
-    lost += [f"address {ip}" for nic in old for ip in nic.static_ips]
-    lost += [f"forwarded port {forward.listener}" for nic in old for forward in nic.forwards or ()]
-    warning = (
-        f"the restored VM is a new VM, without the original's {', '.join(lost)}: to keep the "
-        "original values, delete the VM and restore it with --keep-identity"
-    )
-    return (warning,) if lost else ()
-
-
 def address_warnings(saved: Sequence[NicSpec], restored: Sequence[NicSpec]) -> tuple[str, ...]:
     """Warn about each interface whose address after a restore in place is not the backup's."""
     addresses = {nic.mac: nic.address for nic in saved}
@@ -205,30 +173,6 @@ def address_warnings(saved: Sequence[NicSpec], restored: Sequence[NicSpec]) -> t
         "reconfigure the guest if it has stored its address"
         for nic in restored
         if (earlier := addresses.get(nic.mac)) and nic.address and nic.address != earlier
-    )
-
-
-def _adapt_nics(
-    backup_nics: Sequence[NicSpec], replaced_vm: VmRecord | None, *, keep_identity: bool
-) -> tuple[NicSpec, ...]:
-    if replaced_vm is None:
-        return (
-            tuple(replace(nic, address=nic.address or UNSET) for nic in backup_nics)
-            if keep_identity
-            else nics.fresh_nics(backup_nics)
-        )
-    if not keep_identity:  # the VM that was backed up may still use the backup's MACs
-        return tuple(replace(nic, address=nic.address or UNSET) for nic in replaced_vm.spec.nics)
-    # An address in the backup may now belong to another VM or to another node's subnet.
-    current = {
-        (nic.mac, nic.network): replace(nic, address=nic.address or UNSET)
-        for nic in replaced_vm.spec.nics
-    }
-    return tuple(
-        replace(current[nic.mac, nic.network], forwards=nic.forwards)
-        if (nic.mac, nic.network) in current
-        else replace(nic, address=UNSET)
-        for nic in backup_nics
     )
 
 

@@ -1,7 +1,7 @@
 """Decides which of a VM's backups a schedule keeps. Pure.
 
 A rule such as "keep 7 daily backups" covers the 7 latest days that have a backup, and not the 7
-days before today. The same holds for weeks and months. Old backups are therefore kept even if no
+days before today. The same holds for the longer periods. Old backups are therefore kept even if no
 backup was taken for a long time, or if a clock runs ahead.
 """
 
@@ -26,6 +26,7 @@ _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
     "daily": lambda day: day,
     "weekly": lambda day: day.isocalendar()[:2],
     "monthly": lambda day: (day.year, day.month),
+    "yearly": lambda day: day.year,
 }
 
 
@@ -87,7 +88,8 @@ def select_retained(
         for point in points:
             day = datetime.fromtimestamp(point.at_ms // 1000, zone).date()
             best.setdefault(period_of(day), point)
-        for point in sorted(best.values(), key=lambda point: -point.at_ms)[: getattr(keep, rule)]:
+        count = getattr(keep, rule) or 0
+        for point in sorted(best.values(), key=lambda point: -point.at_ms)[:count]:
             retained[point.id] = (*retained.get(point.id, ()), rule)
     if intact:
         retained.setdefault(intact[0].id, ("newest",))

@@ -42,28 +42,14 @@ def place_clone(state: ClusterState, desired: DesiredVm, creation: VmPlan) -> Vm
     assert isinstance(body, c.CreateVm)
     assert source is not None
     clone = replace(body.vm, tenant=stored(desired.tenant or source.owner))
-    without_rules = replace(clone, spec=replace(clone.spec, placement=PlacementSpec()))
-    only_disks = replace(
-        without_rules, spec=replace(without_rules.spec, devices=()), power=Power.STOPPED
-    )
-    filters.check_new_vm(state, only_disks, clone.node)
-    try:
-        node, verdicts = _choose_target(state, desired, clone)
-    except BlixardError:
-        # Inherited rules must not prevent a copy of a VM whose group occupies all nodes.
-        if "placement" in desired.given or not filters.placement_violation(state, clone):
-            raise
-    else:
-        actions = list(creation.actions)
-        if node != clone.node:
-            actions.insert(len(actions) - actions.count("start"), f"migrate to {node}")
-        body = replace(body, vm=replace(body.vm, clone_target=node))
-        return replace(creation, body=body, actions=tuple(actions), nodes=verdicts)
-    filters.check_new_vm(state, without_rules, clone.node)
-    if violation := filters.placement_violation(state, clone):
-        warning = f"{violation}: {filters.NOT_MIGRATED_NOTE}"
-        return replace(creation, warnings=(warning, *creation.warnings))
-    return creation
+    only_disks = replace(clone.spec, placement=PlacementSpec(), devices=())
+    filters.check_new_vm(state, replace(clone, spec=only_disks, power=Power.STOPPED), clone.node)
+    node, verdicts = _choose_target(state, desired, clone)
+    actions = list(creation.actions)
+    if node != clone.node:
+        actions.insert(len(actions) - actions.count("start"), f"migrate to {node}")
+    body = replace(body, vm=replace(body.vm, clone_target=node))
+    return replace(creation, body=body, actions=tuple(actions), nodes=verdicts)
 
 
 def _choose_target(

@@ -29,8 +29,7 @@ from blixard.state.vm.snapshots import find_snapshot
 def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     """Plan the creation of a clone.
 
-    The clone has its own identity. Fields that the request does not set are inherited from the
-    source VM.
+    Fields that the request does not set are inherited from the source VM, as their classes allow.
 
     :raises BlixardError: if the source cannot be cloned or the request cannot be met.
     """
@@ -38,13 +37,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     if source is None:
         message = f"there is no VM {desired.clone_of} to clone"
         raise BlixardError(Code.NOT_FOUND, message, field="clone_of")
-    inherited_labels = {
-        key: value
-        for key, value in source.spec.labels.items()
-        if "labels" not in desired.given
-        and key not in {*desired.add_labels, *desired.remove_labels}
-    }
-    desired = labels.with_edited_labels(desired, source.spec.labels)
+    desired = labels.with_edited_labels(desired, {})
     disks, copies = _clone_disks(state, source, desired)
     cloning = _plan_disk_copy(state, source, desired, copies)
     if reason := unreachable_reason(state, source.node):
@@ -54,7 +47,8 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         needed = [part for part in lost_firmware(source) if part is not FirmwarePart.TPM]
         require_firmware(source, needed, "cloned")
     hardware.check_clone(source, desired.given)
-    inherits = "user_data" not in desired.given
+    # The user-data of a source that has never started has not run on its disks yet.
+    inherits = "user_data" not in desired.given and not source.power_generation
     complete_request = replace(
         desired,
         spec=replace(_inherit_spec(source, desired), disks=disks),
@@ -102,7 +96,6 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
             *_crash_consistency_warnings(source, desired),
             *identity.copy_warnings(source.spec, vm.spec),
             *static_addresses.copy_warnings(source.spec, vm.spec),
-            *labels.inherited_label_warnings(vm.name, source.name, inherited_labels),
             *(
                 f"volume {name} is not cloned, because it was attached after the snapshot"
                 for name in source.snapshot_scope(desired.from_snapshot).later_volumes
@@ -228,21 +221,16 @@ def _inherit_spec(source: VmRecord, desired: DesiredVm) -> VmSpec:
     """Return the clone's complete spec, with unset fields taken from the source."""
     _check_image(source, desired)
     spec = identity.for_copy(source.spec)
-    spec = replace(spec, deletion_protection=False)
     for name in desired.given:
         value = getattr(desired.spec, name)
         default = BY_NAME[name].default
         spec = replace(spec, **{name: default if default is not None and not value else value})
-    if "nics" not in desired.given:
-        # Assign new addresses: two NICs with the same address would conflict.
-        spec = replace(spec, nics=nics.fresh_nics(spec.nics))
     return replace(
         spec,
         name=desired.spec.name,
         # Refer to the image by hash: its former name may now belong to another image.
         image=f"sha256:{source.image_sha256}" if source.image else "",
         cdrom=spec.cdrom if "cdrom" in desired.given else _cdrom_reference(source),
-        hostname=spec.hostname if "hostname" in desired.given else "",
         disk_mib=spec.disk_mib or source.spec.disk_mib,
     )
 

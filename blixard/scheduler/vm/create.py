@@ -20,7 +20,15 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks, static_addresses
+from blixard.scheduler.vm import (
+    address_conflicts,
+    addresses,
+    ha_checks,
+    hardware,
+    nics,
+    spec_checks,
+    static_addresses,
+)
 from blixard.scheduler.vm.disks import (
     check_disc_tenants,
     check_image_available,
@@ -163,7 +171,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     warnings += layout_warnings
     if not desired.has_saved_spec:
         static_addresses.check_no_network_config(spec)
-        warnings += tuple(static_addresses.change_warnings(state, None, spec))
+        warnings += tuple(static_addresses.change_warnings(None, spec))
     if platform_number and layout and layout.platform:
         platform_number = layout.platform
     baseline = first_platform or state.platforms.get(platform_number or 0)
@@ -183,6 +191,10 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         home=_home_node(desired),
         tenant=UNSET,  # The node that proposes the command sets the tenant.
     )
+    if not desired.has_saved_spec:
+        address_conflicts.check_new_addresses(state, record, None)
+    elif draft.power is Power.RUNNING:
+        address_conflicts.check_start(state, record)
     body = c.CreateVm(
         vm=record,
         volumes=media.new_volumes,

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.cloud_init.network import RENEW_MACHINE_ID, uses_dhcp_in_version_1
@@ -18,6 +19,9 @@ from blixard.model.vm import (
     VmSpec,
     VmState,
 )
+from blixard.model.vm_fields import FieldClass
+from blixard.scheduler.vm.address_conflicts import network_config_addresses
+from blixard.scheduler.vm.inheritance import with_fields_of, with_policy_of_copy
 from blixard.scheduler.vm.nics import fresh_nics
 from blixard.state.cluster import ClusterState
 
@@ -33,7 +37,12 @@ def without_used_smbios(state: ClusterState, spec: VmSpec) -> VmSpec:
 
 def for_copy(spec: VmSpec) -> VmSpec:
     """Return the spec of a second machine, whose seed makes cloud-init give it a new identity."""
-    return _with_own_lease(with_smbios_of(spec, VmSpec()))
+    own = VmSpec(
+        name=spec.name,
+        nics=fresh_nics(spec.nics),
+        network_config="" if network_config_addresses(spec) else spec.network_config,
+    )
+    return _with_own_lease(with_fields_of(with_policy_of_copy(spec), own, FieldClass.IDENTITY))
 
 
 def _with_own_lease(spec: VmSpec) -> VmSpec:
@@ -46,37 +55,46 @@ def _with_own_lease(spec: VmSpec) -> VmSpec:
     return replace(spec, cloud_init_seed=CloudInitSeed.ALWAYS)
 
 
-def for_archive(state: ClusterState, archived: VmSpec) -> VmSpec:
+def for_archive(state: ClusterState, archived: VmSpec, given: Collection[str] = ()) -> VmSpec:
     """Return an archive's spec with the identifiers of the imported VM.
 
     A guest without a seed keeps its MACs, because its network settings can depend on them. If the
     cluster still has the exported VM, the import is a copy.
+
+    :param given: the fields that the caller has set, and that a copy therefore keeps.
     """
     spec = without_used_smbios(state, archived)
-    is_copy = spec != archived or any(nic.mac.lower() in state.macs for nic in spec.nics)
-    if is_copy or spec.has_seed(has_user_data=False):
+    if spec != archived or any(nic.mac.lower() in state.macs for nic in spec.nics):
+        chosen = {name: getattr(spec, name) for name in given}
+        return _with_own_lease(replace(for_copy(spec), **chosen | {"nics": fresh_nics(spec.nics)}))
+    if spec.has_seed(has_user_data=False):
         return _with_own_lease(replace(spec, nics=fresh_nics(spec.nics)))
     return replace(spec, nics=tuple(NicSpec(nic.network, nic.mac.lower()) for nic in spec.nics))
 
 
 def for_restore(spec: VmSpec, replaced: VmSpec | None, *, keep_identity: bool) -> VmSpec:
-    """Return a backup's spec with the identifiers of the restored VM.
+    """Return a backup's spec with the identity and the policy of the restored VM.
 
-    :param replaced: the spec of the VM that the restore replaces. That VM keeps its generation ID
-        device, even if the backup is older than the device.
+    :param replaced: the spec of the VM that the restore replaces.
+    :param keep_identity: whether the restored VM is the VM that was backed up.
     """
-    if replaced is not None and replaced.generation_id:
-        spec = replace(spec, generation_id=True)
-    if keep_identity:
-        return spec
     if replaced is None:
-        return for_copy(spec)
+        return spec if keep_identity else for_copy(spec)
+    restored = replace(
+        with_fields_of(spec, replaced, FieldClass.POLICY),
+        # The device must stay even if the backup is older, because it announces this rollback.
+        generation_id=spec.generation_id or replaced.generation_id,
+    )
+    if keep_identity:
+        # An address in the backup may now belong to another VM or to another node's subnet.
+        current = {nic.mac: nic for nic in replaced.nics}
+        nics = tuple(current.get(nic.mac, replace(nic, address=UNSET)) for nic in spec.nics)
+        return replace(restored, nics=nics, network_config=replaced.network_config)
+    # A stored spec has no user-data, so none runs on the other VM's data.
+    restored = with_fields_of(restored, replaced, FieldClass.IDENTITY)
     # The VM keeps its own MACs, which the backup's guest can learn only from a seed.
-    if [nic.mac for nic in replaced.nics] != [nic.mac for nic in spec.nics]:
-        spec = for_copy(spec)
-    elif replaced.dhcp_identifier is DhcpIdentifier.MAC:
-        spec = replace(spec, dhcp_identifier=DhcpIdentifier.MAC)
-    return with_smbios_of(spec, replaced)
+    has_same_macs = [nic.mac for nic in replaced.nics] == [nic.mac for nic in spec.nics]
+    return restored if has_same_macs else _with_own_lease(restored)
 
 
 def with_smbios_of(spec: VmSpec, other: VmSpec) -> VmSpec:

@@ -1,4 +1,4 @@
-"""Adds and removes single labels, and warns about labels that a copy of a VM inherits. Pure."""
+"""Adds and removes single labels, and checks a VM against a selector. Pure."""
 
 from __future__ import annotations
 
@@ -37,15 +37,3 @@ def check_selector(vm: VmRecord, selector: Mapping[str, str]) -> None:
                 field="selector",
                 reason=Reason.NAME_IN_USE,
             )
-
-
-def inherited_label_warnings(name: str, origin: str, labels: Mapping[str, str]) -> tuple[str, ...]:
-    """Warn that everything which selects the VM `origin` by its labels also selects VM `name`."""
-    if not labels:
-        return ()
-    pairs = ", ".join(sorted(map("=".join, labels.items())))
-    return (
-        f"VM {name} keeps the labels {pairs} of {origin}: schedules, inventory groups and "
-        "blixard_vms tasks that select by these labels will include the VM, and a task with purge "
-        f"will delete it. To avoid that, run 'blixard vm update {name} --remove-label KEY'",
-    )

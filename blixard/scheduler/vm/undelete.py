@@ -11,9 +11,11 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord, UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec, NicSpec
 from blixard.scheduler.placement import filters as placement
-from blixard.scheduler.vm import addresses, labels, nics, static_addresses
+from blixard.scheduler.vm import addresses, nics, static_addresses
+from blixard.scheduler.vm.inheritance import with_policy_of_copy
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 from blixard.state.network.security_groups import is_ambiguous_mac
 from blixard.state.network.usage import networks_on, supports_forwards
@@ -32,10 +34,20 @@ def plan_undelete(
     vm, name = deleted.vm, new_name or deleted.vm.name
     _check_retained(deleted)
     if state.vm(name) is not None:
-        message = f"VM {name} already exists: choose a new name, or rename or delete that VM"
+        message = f"VM {name} already exists: choose a new name, or delete that VM"
         raise BlixardError(
             Code.ALREADY_EXISTS, message, field="new_name", reason=Reason.NAME_IN_USE
         )
+    if name != vm.name:  # The VM that has taken the name has usually also taken the role.
+        vm = replace(vm, spec=with_policy_of_copy(vm.spec))
+    has_new_policy = vm.spec != deleted.vm.spec
+    if has_new_policy and not upgrade_is_finished(state):
+        message = (
+            "a VM loses its labels and replicas under a new name, which needs this version on all "
+            "nodes: finish the upgrade, or undelete the VM under its own name"
+        )
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="new_name")
+    deleted = replace(deleted, vm=vm)
     groups = tuple(
         group
         for group in vm.spec.security_groups
@@ -68,8 +80,6 @@ def plan_undelete(
     )
     if reason := devices.shortage(state, replace(vm, devices=UNSET), vm.node):
         warnings.append(f"the VM cannot start with its devices, because {reason}")
-    if name != vm.name:
-        warnings += labels.inherited_label_warnings(name, vm.name, vm.spec.labels)
     body = UndeleteVm(
         uuid=vm.uuid,
         expect_revision=vm.revision,
@@ -78,8 +88,22 @@ def plan_undelete(
         network_config=nics.replace_macs(vm.spec.network_config, vm.spec.nics, new_nics),
         security_groups=groups,
         disks=tuple(disks),
+        spec=vm.spec if has_new_policy else UNSET,
     )
     return body, tuple(warnings)
+
+
+def check_same_addresses(vm: VmRecord, body: UndeleteVm) -> None:
+    """Refuse to return a VM under its own name without an address that its guest has stored."""
+    for old, new in zip(vm.spec.nics, body.nics, strict=False) if body.name == vm.name else ():
+        if (old.mac, old.static_ips) != (new.mac, new.static_ips):
+            lost = old.mac if old.mac != new.mac else " or ".join(old.static_ips)
+            raise BlixardError(
+                Code.ALREADY_EXISTS,
+                f"the address {lost} of VM {vm.name} is no longer available: free it, or undelete "
+                "the VM under a new name, with other addresses",
+                field="new_name",
+            )
 
 
 def check_images(state: ClusterState, vm: VmRecord) -> None:

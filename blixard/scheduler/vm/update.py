@@ -34,6 +34,7 @@ from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.recovery.warnings import request_warnings
 from blixard.scheduler.vm import (
+    address_conflicts,
     addresses,
     ha_checks,
     hardware,
@@ -317,10 +318,13 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
     if spec.nics != record.spec.nics:
         static_addresses.check_no_network_config(spec)
+        address_conflicts.check_new_addresses(state, replace(record, spec=spec), record.spec)
     current_power = effective_power(record)
     power_change = _power_change(record, current_power, desired)
     if power_change is not None and record.reverting_to is not None:
         raise revert_pending_error(record, record.reverting_to.snapshot)
+    if current_power is Power.STOPPED and power_change in {_START, _RESTART}:
+        address_conflicts.check_start(state, replace(record, spec=spec))
     power_before = (
         record.power if power_change is _STOP and _is_unexpectedly_off(record) else current_power
     )
@@ -407,7 +411,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
             *(identity.user_data_warnings(record) if user_data_changed else ()),
-            *static_addresses.change_warnings(state, record.spec, spec),
+            *static_addresses.change_warnings(record.spec, spec),
             *identity.seed_warnings(
                 record.spec,
                 spec,

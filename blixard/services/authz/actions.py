@@ -28,9 +28,9 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.security_groups import PutSecurityGroup
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
-from blixard.model.vm_backup import relabelled
 from blixard.model.vm_fields import differing
 from blixard.model.vm_recovery import DeleteOldDisk, RebuildVm, RecoverVm, ReturnToOldDisk
+from blixard.scheduler.backup.restore_kind import restored_labels
 from blixard.scheduler.vm.update import effective_power
 from blixard.schema.methods import METHODS
 from blixard.security.policy import CLUSTER, Resource
@@ -402,6 +402,8 @@ def _undelete_vm_actions(state: ClusterState, body: UndeleteVm, called: str) -> 
             Action("VmService/RenameVm", resource_of(record), implied=True)
             for record in (deleted, vm)
         )
+    if vm.spec.labels != deleted.spec.labels:  # So can the loss of a label.
+        yield Action("VmService/UpdateVm", resource_of(deleted), implied=True)
 
 
 def _purge_vm_actions(state: ClusterState, body: PurgeDeletedVm, called: str) -> Iterator[Action]:
@@ -475,7 +477,7 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
         recorded = backup_resource(backup)
         yield Action(call.method.key, recorded, implied=True)
         if isinstance(request, r.RestoreVmRequest):
-            labels = relabelled(backup.labels, request.new_labels, request.drop_labels)
+            labels = restored_labels(state, request, backup)
             # Changing labels counts as an update. A policy may protect a VM based on its labels,
             # and a restore must not be a way to remove such a label.
             if labels != backup.labels:

@@ -34,7 +34,7 @@ def forbidden_nodes_for_new_vm(
 
 def _forbidden_nodes_for_clone(ctx: CallContext, spec: VmSpec, source: VmRecord) -> frozenset[str]:
     """Also exclude nodes without a permit, because a caller may be limited to the source's node."""
-    labels = (spec.labels or source.spec.labels) | getattr(ctx.call.request, "add_labels", {})
+    labels = spec.labels | getattr(ctx.call.request, "add_labels", {})
     tenant = ctx.new_vm_owner(source.name) or source.owner
     clone = replace(
         resource_of(source), name=spec.name, tenant=tenant, labels=policy_labels(labels)

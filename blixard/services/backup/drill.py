@@ -117,7 +117,9 @@ class _DrillPlan(RestorePlan):
             volumes=dict(zip(names, self._original_volumes, strict=True)),
             macs={new.mac: old.mac for new, old in pairs},
         )
-        spec = replace(body.vm.spec, cloud_init_seed=self.spec.cloud_init_seed)
+        spec = replace(
+            body.vm.spec, cloud_init_seed=self.spec.cloud_init_seed, autostart=self.spec.autostart
+        )
         # A home node would keep capacity reserved for the VM.
         return replace(body, vm=replace(body.vm, spec=spec, drill=origin, home=UNSET))
 

@@ -27,10 +27,11 @@ from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.syntax.validate import shown
 from blixard.model.vm import Power, VmSpec
-from blixard.model.vm_backup import VmBackup, relabelled
+from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.operations import OperationRun
 from blixard.reconcile.pools.foreign_snapshots import refuse_foreign_snapshots
 from blixard.reconcile.vm.disk_locks import describe_foreign_use
+from blixard.scheduler.backup.restore_kind import is_copy, vm_to_replace
 from blixard.security import secretbox
 from blixard.services.backup.live_restore import LiveRestore
 from blixard.services.backup.operations import (
@@ -50,12 +51,10 @@ from blixard.services.backup.selection import (
 )
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
-from blixard.services.base.resources import current_vm, policy_labels
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.register import created_vm
 from blixard.services.replication.fencing import Fence, fence_for_restore
 from blixard.services.views import records as views
-from blixard.services.vm.warnings import address_conflict_warnings
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.disks import StoredDisk, access_blocker, disks_of
 
@@ -80,9 +79,7 @@ class RestoreService:
             return
         if request.live and request.power is None:
             request = replace(request, power=Power.RUNNING)
-        target = (
-            ctx.node_ctx.state.vm(request.new_name or request.name) if request.replace else None
-        )
+        target = vm_to_replace(ctx.node_ctx.state, request)
         if request.keep_volumes and (target is None or request.host_is_off):
             raise invalid("keep_volumes", "requires replace, and a VM on a reachable node")
         if request.discard_disks and (not request.replace or request.host_is_off):
@@ -95,7 +92,6 @@ class RestoreService:
             overwrites=target,
             tenant=request.tenant,
         )
-        warnings += _label_warnings(ctx.node_ctx, request, backup, target)
         fence = await fence_for_restore(ctx, request)
         name = request.new_name or request.name
         tenant = target.owner if target else request.tenant or backup.tenant
@@ -107,8 +103,7 @@ class RestoreService:
                 last = await self._restore(ctx, request, backup, fence, target, steps)
             except CorruptDataError as error:
                 raise damaged_backup_error(backup, backup.store, f"the backup {error}") from error
-            conflicts = await address_conflict_warnings(ctx.node_ctx.state, last.vm)
-            run.notes = (*last.warnings, *warnings, *conflicts)
+            run.notes = (*last.warnings, *warnings)
             return replace(last, warnings=run.notes, operation=run.operation, selection=explanation)
 
         run = ctx.node_ctx.backup_ports.operations.start(call_key(ctx), restore)
@@ -135,12 +130,14 @@ class RestoreService:
             noticing_deletion(handle, label_of(backup)),
         ):
             manifest = await read_manifest(handle, backup)
-            spec = replace(
-                decode_spec(manifest),
-                user_data=await _decrypt_user_data(node_ctx, request, manifest),
-            )
-            labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
-            spec = replace(spec, labels=labels)
+            spec = decode_spec(manifest)
+            # Any other VM has another instance ID, so cloud-init would run the user-data again.
+            if (target or backup).uuid == backup.uuid and not is_copy(
+                node_ctx.state, request, backup
+            ):
+                spec = replace(
+                    spec, user_data=await _decrypt_user_data(node_ctx, request, manifest)
+                )
             if request.keep_volumes:
                 spec = replace(spec, disks=())
                 manifest = Manifest(backup, replace(manifest.body, volumes=()))
@@ -209,34 +206,11 @@ async def write_and_commit(
     return outcome
 
 
-def _label_warnings(
-    node_ctx: NodeContext, request: r.RestoreVmRequest, backup: VmBackup, target: VmRecord | None
-) -> tuple[str, ...]:
-    """Warn if a VM other than the original inherits the backup's labels.
-
-    Anything that selects the original VM by these labels will then select the new VM too.
-    """
-    name = request.new_name or request.name
-    if target is not None:
-        is_original = target.uuid == backup.uuid
-    else:
-        is_successor = name == backup.name and current_vm(node_ctx.state, backup.uuid) is None
-        is_original = request.keep_identity or is_successor
-    inherited = relabelled(backup.labels, {}, (*request.drop_labels, *request.new_labels))
-    if is_original or not inherited:
-        return ()
-    return (
-        f"VM {name} keeps the backup's labels {', '.join(policy_labels(inherited))}: schedules, "
-        "inventory groups and blixard_vms tasks that select by these labels will include the VM, "
-        "and a task with purge will delete it. To avoid that, drop or set labels in the restore",
-    )
-
-
 def _check_same_target(
     node_ctx: NodeContext, request: r.RestoreVmRequest, target: VmRecord | None
 ) -> None:
     """Raise if the name of the VM to replace now belongs to a VM other than `target`."""
-    current = node_ctx.state.vm(request.new_name or request.name) if request.replace else None
+    current = vm_to_replace(node_ctx.state, request)
     if current is not None and (target is None or target.uuid != current.uuid):
         raise BlixardError(
             Code.FAILED_PRECONDITION,

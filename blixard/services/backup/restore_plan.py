@@ -12,6 +12,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import restored_image_name
 from blixard.model.machine_layout import MachineLayout
+from blixard.model.placement import PlacementSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, Restoring, VmRecord
 from blixard.model.syntax import validate
@@ -23,6 +24,12 @@ from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.pools import choose_pools, require_no_empty_pool
 from blixard.scheduler.backup.restore_advice import lost_host_advice
+from blixard.scheduler.backup.restore_kind import (
+    check_identity,
+    is_copy,
+    restored_labels,
+    vm_to_replace,
+)
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
@@ -44,6 +51,7 @@ class RestorePlan:
 
     :param spec: the spec from the backup, with its user-data decrypted.
     :param fence: set if the VM to replace is on another node whose host is off.
+    :param node: the node that gets the VM, if that is not this node.
     :raises BlixardError: if the spec is invalid, or the tenant or identity is not allowed.
     """
 
@@ -54,9 +62,10 @@ class RestorePlan:
         manifest: Manifest,
         spec: VmSpec,
         fence: Fence | None,
+        node: str = "",
     ) -> None:
         self._ctx, self._request, self._body = ctx, request, manifest.body
-        self._fence = fence
+        self._fence, self._node = fence, node or ctx.node_ctx.node
         self.backup, self._name = manifest.backup, request.new_name or request.name
         sizes = (-(-volume.content.size_bytes // MIB) for volume in manifest.body.volumes)
         disks = (replace(disk, size_mib=mib) for disk, mib in zip(spec.disks, sizes, strict=True))
@@ -64,10 +73,11 @@ class RestorePlan:
             spec, disks=tuple(disks), disk_mib=-(-manifest.body.root.size_bytes // MIB)
         )
         validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
-        self._original_vm = ctx.node_ctx.state.vm(self._name) if request.replace else None
+        check_identity(ctx.node_ctx.state, request, self.backup)
+        self._original_vm = vm_to_replace(ctx.node_ctx.state, request)
         self._tenant = self._resolve_tenant()
         random = ctx.node_ctx.random
-        self.is_new = self._original_vm is None and not request.keep_identity
+        self.is_new = is_copy(ctx.node_ctx.state, request, self.backup)
         self.uuid = (
             generate_uuid(random) if self.is_new else (self._original_vm or self.backup).uuid
         )
@@ -90,7 +100,7 @@ class RestorePlan:
         local_vm = (
             old
             if fenced_vm is None
-            else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=node_ctx.node))
+            else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=self._node))
         )
         kept_disks: tuple[DiskSpec, ...] = ()
         if local_vm is not None and self._request.keep_volumes:
@@ -108,9 +118,9 @@ class RestorePlan:
         )
         pools = choose_pools(
             state,
-            adapted.spec,
+            replace(adapted.spec, labels=restored_labels(state, self._request, self.backup)),
             tenant=self._tenant,
-            nodes=[node_ctx.node],
+            nodes=[self._node],
             replaced_vm=old,
             requested=self._request.pool,
         )
@@ -126,9 +136,13 @@ class RestorePlan:
         spec, network_warnings = self._adapt_networks(planning_state, pools.spec, local_vm)
         spec, model_warnings = without_unavailable_models(state, spec)
         spec, device_warnings = omit_unavailable_devices(
-            planning_state, spec, tenant=self._tenant, nodes=[self._ctx.node_ctx.node]
+            planning_state, spec, tenant=self._tenant, nodes=[self._node]
         )
         layout, layout_warnings = usable_layout(state, self._saved_layout(state))
+        placement = spec.placement
+        if old is not None and fenced_vm is None:
+            # The VM stays on its node, even if it violates its placement rules there.
+            spec = replace(spec, placement=PlacementSpec())
         desired = replace(self._desired_vm(spec, image), layout=layout or None)
         create_command = plan_vm(planning_state, desired).body
         assert isinstance(create_command, c.CreateVm)
@@ -141,11 +155,12 @@ class RestorePlan:
             uuid=self.uuid,
             disk_bytes=self._body.root.size_bytes,
             layout=layout,
+            # The guest has had its first boot, so a clone must not inherit the user-data.
+            power_generation=create_command.vm.power_generation or int(bool(spec.user_data)),
             spec=replace(
                 spec,
                 disks=kept_disks or spec.disks,
-                deletion_protection=spec.deletion_protection
-                or bool(old and old.spec.deletion_protection),
+                placement=placement,
                 network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics),
             ),
             tenant=stored_tenant(self._tenant),
@@ -166,8 +181,6 @@ class RestorePlan:
         self.warnings += restores.blank_firmware_warnings(
             spec, self._body.tpm.size_bytes, self._body.variables.size_bytes
         )
-        if self.is_new and self._name == self.backup.name and self.backup.uuid not in state.vms:
-            self.warnings += restores.identity_warnings(self.spec.nics, spec.nics)
         if old is not None:
             self.warnings += restores.address_warnings(self.spec.nics, spec.nics)
             self.warnings += vm_change_warnings(state, old, replace(old, spec=spec))
@@ -268,7 +281,7 @@ class RestorePlan:
             restores.check_takeover(
                 state,
                 current,
-                self._ctx.node_ctx.node,
+                self._node,
                 backup_at_ms=self.backup.created_at_ms,
                 by_id=bool(self._request.backup),
             )
@@ -288,7 +301,7 @@ class RestorePlan:
                 field="replace",
                 reason=rules.replace_error_reason(current),
             )
-        if current.node != self._ctx.node_ctx.node:
+        if current.node != self._node:
             message = f"VM {current.name} has migrated to {current.node}: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
         if not self._request.backup:
@@ -299,7 +312,7 @@ class RestorePlan:
         self, state: ClusterState, spec: VmSpec, old: VmRecord | None
     ) -> tuple[VmSpec, tuple[str, ...]]:
         """Adapt the spec's security groups and interfaces. Return the new spec and any warnings."""
-        starts, node = self._request.power is Power.RUNNING, self._ctx.node_ctx.node
+        starts, node = self._request.power is Power.RUNNING, self._node
         spec, warnings = networks.omit_missing_groups(state, spec, self._tenant, starts=starts)
         nic_warnings: tuple[str, ...] = ()
         if self._request.networks:
@@ -321,7 +334,7 @@ class RestorePlan:
             # Mark all fields as given, so that empty fields in the backup do not get defaults.
             given=frozenset(validate.SPEC) - {"name"},
             state=DesiredState.STARTED if running else DesiredState.STOPPED,
-            on_node=self._ctx.node_ctx.node,
+            on_node=self._node,
             user_data=self._ctx.node_ctx.secrets.fingerprint(spec.user_data),
             tenant=self._tenant,
         )
@@ -344,7 +357,7 @@ class RestorePlan:
             size_bytes=(stored or original.content).size_bytes,
             virtual_size_bytes=(stored or original).virtual_size_bytes,
             metadata=original.metadata,
-            holders=(node_ctx.node,),
+            holders=(self._node,),
             tenant=stored_tenant(self._tenant),
         )
         validate.image_name(record.name, "backup")

@@ -67,7 +67,7 @@ async def set_backup_schedule(
     given = await in_thread(lambda: normalize_spec(request.spec))
     existing = ctx.node_ctx.state.schedules.get(name)
     same_store = existing is not None and given.store in {"", existing.spec.store}
-    stores = {} if same_store else await _query_stores(ctx.node_ctx)
+    stores = {} if same_store else await query_stores(ctx.node_ctx)
 
     def decide(state: ClusterState) -> Decision:
         old = state.schedules.get(name)
@@ -222,7 +222,7 @@ def _schedule_tenant(
     return old.tenant
 
 
-async def _query_stores(node_ctx: NodeContext) -> StoresByNode:
+async def query_stores(node_ctx: NodeContext) -> StoresByNode:
     """Return the backup stores of each node that responds.
 
     If a store of this node hangs, this node's stores are listed without their status.

@@ -74,7 +74,7 @@ async def _import_archive(
     spec = _with_name(manifest.spec, request.name or manifest.spec.name)
     overrides = import_overrides(request)
     spec = replace(spec, **overrides, **seed.implied_settings(overrides))
-    spec = identity.for_archive(ctx.node_ctx.state, spec)
+    spec = identity.for_archive(ctx.node_ctx.state, spec, overrides)
     spec = replace(spec, nics=conversion.assign_networks(spec.nics, request.networks))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
     state, tenant = ctx.node_ctx.state, ctx.new_owner() or DEFAULT

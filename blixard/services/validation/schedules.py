@@ -58,7 +58,7 @@ def _nested_rule(rules: Mapping[str, Rule]) -> Rule:
 
 _COUNT = Rule(_check_count, {"minimum": 0, "maximum": s.KEEP_MAX})
 _INTERVAL = Rule(_check_interval, {"minimum": s.EVERY_SECONDS_MIN, "maximum": s.EVERY_SECONDS_MAX})
-RETENTION = dict.fromkeys(s.Retention.__struct_fields__, _COUNT)
+RETENTION = dict.fromkeys(s.Retention.__struct_fields__, _COUNT) | {"yearly": if_given(_COUNT)}
 DRILL = {"every_seconds": _INTERVAL, **drills.CHECKS}
 SPEC = {
     "name": v.VM_NAME,

@@ -13,7 +13,9 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.offsite import SetOffsiteCopyRequest
 from blixard.model.requests.policies import SetPolicyRequest
+from blixard.model.schedule import Retention
 from blixard.model.sparse_json import given_fields
+from blixard.model.vm import VmSpec
 from blixard.schema.methods import Method
 from blixard.security import cedar
 from blixard.state.cluster import ClusterState
@@ -23,7 +25,9 @@ NEW_METHODS: frozenset[str] = frozenset()
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
-    r.RestoreVmRequest: frozenset({"discard_disks"}),
+    r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
+    VmSpec: frozenset({"allow_duplicate_addresses"}),
+    Retention: frozenset({"yearly"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
     SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),

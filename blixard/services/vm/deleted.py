@@ -11,7 +11,7 @@ from blixard.model import requests as r
 from blixard.model.deleted_vm import DeletedVm, DeletedVmState
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm, SetVmRetention
-from blixard.scheduler.vm.undelete import check_images, plan_undelete
+from blixard.scheduler.vm.undelete import check_images, check_same_addresses, plan_undelete
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.views import records as views
@@ -62,6 +62,7 @@ async def undelete_vm(ctx: CallContext, request: r.UndeleteVmRequest) -> r.Undel
         body, warnings = plan_undelete(
             state, deleted, new_name=request.new_name, without_nics=request.without_nics
         )
+        check_same_addresses(deleted.vm, body)
         check_images(node_ctx.state_machine.state, deleted.vm)
         return Decision(body=body, memo=msgspec.msgpack.encode(warnings))
 

@@ -12,7 +12,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.vm import SnapshotState
+from blixard.model.vm import Power, SnapshotState
+from blixard.scheduler.vm import address_conflicts
 from blixard.scheduler.vm.update import revert_pending_error
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
@@ -77,6 +78,11 @@ class SnapshotService:
                 if (pending.snapshot, record.power) == (snapshot.name, power):
                     return None
                 raise revert_pending_error(record, pending.snapshot)
+            if power is not Power.STOPPED:
+                if snapshot.memory:
+                    address_conflicts.check_revert(state, record, snapshot.name)
+                if record.power is Power.STOPPED:
+                    address_conflicts.check_start(state, record)
             return c.RevertVm(
                 uuid=record.uuid,
                 expect_revision=record.revision,

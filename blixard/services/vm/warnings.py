@@ -1,15 +1,15 @@
 """Adds warnings about likely guest misconfiguration to replies that create or change a VM.
 
 These problems are not errors, because the configuration may still be right. For example, a guest
-might read its user-data with a program other than cloud-init, and two VMs with the same address
-might never run at the same time. Only new user-data that no guest can read is refused.
+might read its user-data with a program other than cloud-init. Only new user-data that no guest can
+read is refused.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -17,21 +17,10 @@ from blixard.aiokit.pacing import compute
 from blixard.cloud_init import network, other_formats, user_data
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
+from blixard.model.vm import DesiredState, VmSpec
 from blixard.services.base.context import CallContext
-from blixard.state.cluster import ClusterState
 
 Reply = TypeVar("Reply", r.VmReply, r.ApplyVmReply)
-ADDRESSES_SHOWN = 5
-
-
-class SubjectVm(NamedTuple):
-    """The VM that a call refers to. `uuid` and `node` are empty if not yet known."""
-
-    uuid: str
-    node: str
-    networks: frozenset[str]
-    network_config: str
 
 
 def with_guest_warnings(
@@ -43,8 +32,10 @@ def with_guest_warnings(
         if getattr(request, "state", None) is DesiredState.ABSENT:
             return await handle(ctx, request)
         await _refuse_new_butane(ctx, request)
+        if text := getattr(request, "spec", VmSpec()).network_config:
+            await compute(network.static_addresses, text)  # The planner then finds it in the cache.
         reply = await handle(ctx, request)
-        guest_warnings = await _guest_warnings(ctx.node_ctx.state, request, reply.vm)
+        guest_warnings = await _guest_warnings(request)
         if not guest_warnings:
             return reply
         warnings: tuple[str, ...] = reply.warnings + guest_warnings
@@ -69,7 +60,7 @@ def with_guest_warnings_on_last_item(
                 if item.vm is None:
                     yield item
                     continue
-                guest_warnings = await _guest_warnings(ctx.node_ctx.state, request, item.vm)
+                guest_warnings = await _guest_warnings(request)
                 yield replace(item, warnings=item.warnings + guest_warnings)
 
     return wrapper
@@ -88,18 +79,15 @@ async def _refuse_new_butane(ctx: CallContext, request: Any) -> None:
         raise invalid("spec.user_data", other_formats.BUTANE_PROBLEM)
 
 
-async def _guest_warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
+async def _guest_warnings(request: Any) -> tuple[str, ...]:
     spec = getattr(request, "spec", VmSpec())
-    subject = _subject_vm(state, request, spec, vm)
-    if spec.user_data or spec.network_config or subject.network_config:
-        return await compute(_collect_warnings, state, request, spec, subject)
+    if spec.user_data or spec.network_config:
+        return await compute(_collect_warnings, request, spec)
     # There is no text to parse, so the checks take less time than starting a thread would.
-    return _collect_warnings(state, request, spec, subject)
+    return _collect_warnings(request, spec)
 
 
-def _collect_warnings(
-    state: ClusterState, request: Any, spec: VmSpec, subject: SubjectVm
-) -> tuple[str, ...]:
+def _collect_warnings(request: Any, spec: VmSpec) -> tuple[str, ...]:
     given = getattr(request, "update_mask", ()) or ("user_data", "network_config", "nics")
     warnings = []
     if spec.user_data and "user_data" in given:
@@ -115,45 +103,4 @@ def _collect_warnings(
         for fwd in nic.forwards or ()
         if not fwd.is_local
     ]
-    return (*warnings, *_duplicate_address_warnings(state, subject))
-
-
-def _subject_vm(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> SubjectVm:
-    if vm is not None:
-        return SubjectVm(vm.uuid, vm.node, _shared_networks(vm.spec.nics), vm.spec.network_config)
-    source = state.vm(getattr(request, "clone_of", "") or "")
-    nics = spec.nics or (source.spec.nics if source else (NicSpec(),))
-    text = spec.network_config or (source.spec.network_config if source else "")
-    return SubjectVm("", "" if source is None else source.node, _shared_networks(nics), text)
-
-
-async def address_conflict_warnings(state: ClusterState, vm: Vm | None) -> tuple[str, ...]:
-    """Return the warnings about addresses in a VM's network configuration that other VMs use."""
-    if vm is None or not vm.spec.network_config:
-        return ()
-    subject = _subject_vm(state, None, vm.spec, vm)
-    return await compute(lambda: tuple(_duplicate_address_warnings(state, subject)))
-
-
-def _shared_networks(nics: tuple[NicSpec, ...]) -> frozenset[str]:
-    """Return the NICs' networks that can be shared with other VMs."""
-    return frozenset(nic.network for nic in nics) - {USER_NETWORK}
-
-
-def _duplicate_address_warnings(state: ClusterState, subject: SubjectVm) -> Iterator[str]:
-    """Yield a warning for each VM that uses the same static address on a shared network."""
-    addresses = (
-        network.static_addresses(subject.network_config) if subject.networks else frozenset()
-    )
-    for other in state.vms_sorted() if addresses else ():
-        common = subject.networks & _shared_networks(other.spec.nics)
-        if other.node != subject.node:
-            common -= {NAT_NETWORK}  # each node has a separate NAT network
-        if other.uuid == subject.uuid or not common:
-            continue
-        if duplicates := sorted(addresses & network.static_addresses(other.spec.network_config)):
-            yield (
-                f"network_config: VM {other.name} also uses "
-                f"{', '.join(duplicates[:ADDRESSES_SHOWN])} on network {min(common)}: give this "
-                "VM a different address to avoid an address conflict"
-            )
+    return tuple(warnings)

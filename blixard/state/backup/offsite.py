@@ -120,7 +120,9 @@ def _combined(first: o.OffsiteResult, second: o.OffsiteResult) -> o.OffsiteResul
 
 
 def _audit_values(spec: o.OffsiteCopySpec) -> dict[str, str]:
-    fields = asdict(spec) | {f"keep_{rule}": count for rule, count in asdict(spec.keep).items()}
+    fields = asdict(spec) | {
+        f"keep_{rule}": count or 0 for rule, count in asdict(spec.keep).items()
+    }
     return {name: str(value).lower() for name, value in fields.items() if name != "keep"}
 
 

@@ -167,7 +167,9 @@ def end_run_audit_fields(before: ClusterState, command: c.Command, body: EndRun)
 
 
 def _audit_values(spec: BackupScheduleSpec) -> dict[str, str]:
-    fields = asdict(spec) | {f"keep_{rule}": count for rule, count in asdict(spec.keep).items()}
+    fields = asdict(spec) | {
+        f"keep_{rule}": count or 0 for rule, count in asdict(spec.keep).items()
+    }
     del fields["keep"]
     # The drill's command may be sensitive, so only the interval is audited.
     fields["drill"] = spec.drill.every_seconds if spec.drill else 0

@@ -28,6 +28,7 @@ from blixard.state.pools.capabilities import memory_snapshot_blocker, pool_that_
 from blixard.state.pools.disks import disks_of
 from blixard.state.replay_levels import (
     IMAGE_NAMES_LEVEL,
+    RELEASE_0_20_LEVEL,
     SNAPSHOT_DISKS_LEVEL,
     SNAPSHOT_MIGRATION_LEVEL,
     TAKEN_LEVEL,
@@ -100,8 +101,17 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
         new = replace(new, disc=vm.spec.cdrom, disc_sha256=vm.cdrom_sha256)
     if vm.drivers_sha256 is not UNSET:
         new = replace(new, drivers=(vm.spec.drivers, vm.drivers_sha256))
-    vm = _with_scopes(vm, {body.name: SnapshotScope(disk_only=body.disk_only is True)})
+    scope = SnapshotScope(disk_only=body.disk_only is True)
+    if command.level >= RELEASE_0_20_LEVEL and not scope.disk_only:
+        scope = replace(scope, addresses=_guest_addresses(vm) or UNSET)
+    vm = _with_scopes(vm, {body.name: scope})
     return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
+
+
+def _guest_addresses(vm: VmRecord) -> tuple[str, ...]:
+    """Return the static addresses, and the reported ones if the interfaces may not list them."""
+    may_have_others = vm.spec.network_config or vm.report.boot_revision < vm.needs_boot_of
+    return tuple(sorted({*vm.spec.static_ips, *(vm.report.addresses if may_have_others else ())}))
 
 
 def _check_drivers(state: ClusterState, vm: VmRecord, *, disk_only: bool) -> None:

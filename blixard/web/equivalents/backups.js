@@ -5,7 +5,7 @@ import { bulkCommand, command, duration, isEmpty, nonEmpty, pairs, repair, task 
 
 /** @typedef {import("./values.js").Mapping} Mapping */
 
-const KEEP_RULES = ["last", "daily", "weekly", "monthly"];
+const KEEP_RULES = ["last", "daily", "weekly", "monthly", "yearly"];
 
 /**
  * Returns the fields of a schedule that a task must name. A request without a mask replaces the whole schedule,
@@ -120,6 +120,7 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
 function restore(request) {
   const { name, backup, store, node, new_name, replace, keep_identity, without_user_data, networks, tenant } = request;
   const { new_labels, drop_labels = [], host_is_off, from_node, pool, keep_volumes, discard_disks } = request;
+  const { new_identity, labels_from_backup } = request;
   const shared = { store, node, pool, tenant, replace, start: request.power === "running", live: request.live };
   const dropsAll = drop_labels.includes("*");
   return {
@@ -127,6 +128,7 @@ function restore(request) {
       ...{ name, state: "restored" },
       ...nonEmpty({ backup: backup && [backup], new_name, ...shared, keep_identity, without_user_data, networks }),
       ...nonEmpty({ new_labels, drop_labels, host_is_off, from_node, keep_volumes, discard_disks }),
+      ...nonEmpty({ new_identity, labels_from_backup }),
     }),
     commands: [
       command("vm backup restore", backup ? [name, backup] : [name], {
@@ -134,6 +136,8 @@ function restore(request) {
           name: new_name,
           ...shared,
           "keep-identity": keep_identity,
+          "new-identity": new_identity,
+          "labels-from-backup": labels_from_backup,
           "keep-volumes": keep_volumes,
           "discard-disks": discard_disks,
           "without-user-data": without_user_data,

@@ -14,7 +14,9 @@
     restore_node: "" # the node that opens the store, if the nodes do not share it
     restore_new_name: ""
     restore_replace: false
-    restore_keep_identity: false # keep the UUID and addresses of a deleted VM
+    restore_keep_identity: false # also keep the UUID and addresses of another cluster's VM, or under a new name
+    restore_new_identity: false # create a copy, even under the name of a deleted VM
+    restore_labels_from_backup: false # otherwise a copy has no labels, and a replaced VM keeps its own
     restore_drop_labels: [] # keys of the labels to omit; "*" omits all labels
     restore_start: true
     # The lookup keeps a name such as "007" unchanged when an AWX survey supplies it.
@@ -69,7 +71,7 @@
         - name: Show which VM is overwritten
           ansible.builtin.debug:
             msg: >-
-              Backup {{ restored_id }} of {{ chosen_vm }} overwrites the disks and settings of VM {{ restored_name }}
+              Backup {{ restored_id }} of {{ chosen_vm }} overwrites the disks and hardware of VM {{ restored_name }}
 
         - name: Try the restore in check mode, which warns if the VM still runs
           blixard.core.blixard_backup:
@@ -82,6 +84,8 @@
             new_name: "{{ chosen_new_name or omit }}"
             replace: true
             keep_identity: "{{ restore_keep_identity }}"
+            new_identity: "{{ restore_new_identity }}"
+            labels_from_backup: "{{ restore_labels_from_backup }}"
             start: "{{ restore_start }}"
           check_mode: true
           diff: false
@@ -110,6 +114,8 @@
         new_name: "{{ chosen_new_name or omit }}"
         replace: "{{ restore_replace }}"
         keep_identity: "{{ restore_keep_identity }}"
+        new_identity: "{{ restore_new_identity }}"
+        labels_from_backup: "{{ restore_labels_from_backup }}"
         drop_labels: >-
           {{ chosen_drops | split(',') | map('trim') | select if chosen_drops is string else chosen_drops }}
         start: "{{ restore_start }}"

@@ -47,6 +47,7 @@ function formOf(spec) {
     lock_days: spec?.lock_days ?? 0,
     rate_mib: spec?.rate_mib ?? 0,
     cluster_state: spec?.cluster_state ?? false,
+    yearly: 0,
     ...(spec?.keep ?? { last: 0, daily: 30, weekly: 0, monthly: 12 }),
   };
 }

@@ -50,6 +50,7 @@ function formOf(spec) {
     weekdays: spec?.weekdays.join(", ") ?? "",
     time_zone: spec?.time_zone ?? Intl.DateTimeFormat().resolvedOptions().timeZone,
     drill_days: (spec?.drill?.every_seconds ?? 0) / DAY_SECONDS,
+    yearly: 0,
     ...(spec?.keep ?? { last: 0, daily: 7, weekly: 4, monthly: 0 }),
   };
 }

@@ -4,7 +4,7 @@ import { capitalize, duration } from "../../lib/format.js";
 /** @typedef {Schema<"BackupScheduleSpec">} Spec */
 
 /** @type {(keyof Schema<"Retention">)[]} */
-export const RETENTION_RULES = ["last", "daily", "weekly", "monthly"];
+export const RETENTION_RULES = ["last", "daily", "weekly", "monthly", "yearly"];
 
 /** @param {Spec["labels"]} labels */
 export function labelList(labels) {

@@ -99,6 +99,12 @@ function restorePlan({ vm, backup }) {
   return html`<${Facts} items=${facts} />`;
 }
 
+const IDENTITIES = [
+  { value: "", label: "Automatic" },
+  { value: "keep_identity", label: "The original UUID and addresses" },
+  { value: "new_identity", label: "A copy with its own UUID and addresses" },
+];
+
 /** @param {{backup: BackupChoice, initial?: {replace?: boolean, keepVolumes?: boolean, start?: boolean, newName?: string}, onClose: () => void}} props */
 export function RestoreDialog({ backup: { id, name, store, created_at_ms }, initial = {}, onClose }) {
   const existing = useVm(name);
@@ -108,10 +114,10 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
   const [node, setNode] = useState("");
   const [start, setStart] = useState(initial.start ?? false);
   const [live, setLive] = useState(false);
-  const [keepIdentity, setKeepIdentity] = useState(false);
+  const [identity, setIdentity] = useState("");
   const [keepVolumes, setKeepVolumes] = useState(initial.keepVolumes ?? false);
   const [discardDisks, setDiscardDisks] = useState(false);
-  const [dropLabels, setDropLabels] = useState(false);
+  const [backupLabels, setBackupLabels] = useState(false);
   const [hostIsOff, setHostIsOff] = useState(false);
   const hosts = useHostOptions("Automatic");
   const replace = mode === "replace";
@@ -126,8 +132,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
     : {
         new_name: newName === name ? "" : newName,
         node,
-        keep_identity: keepIdentity,
-        drop_labels: dropLabels ? ["*"] : [],
+        ...(identity && { [identity]: true }),
       };
   const request = {
     name,
@@ -136,6 +141,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
     ...target,
     ...(pool && { pool }),
     ...(live && { live }),
+    ...(backupLabels && { labels_from_backup: true }),
     power: start || live ? "running" : "stopped",
   };
   const modes = [
@@ -143,7 +149,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
     { value: "replace", label: `Over ${name}` },
   ];
   const fate = discardDisks && !lostHost ? "are deleted permanently" : "become an old disk";
-  const effect = replace ? `The disks and settings of ${name} are replaced. Its current disks ${fate}. ` : "";
+  const effect = replace ? `The disks and hardware of ${name} are replaced. Its current disks ${fate}. ` : "";
   return html`
     <${ChangeDialog}
       kind="backup.restore"
@@ -168,7 +174,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
       <${PoolField} name="pool" automatic=${replace ? "Keep the current pools" : "As in the backup"} value=${pool} onChange=${setPool} />
       ${replace && !lostHost && html`<${Checkbox} label="Leave the volumes as they are" name="keep_volumes" value=${keepVolumes} onChange=${setKeepVolumes} />`}
       ${replace && !lostHost && html`<${Checkbox} label="Delete the current disks" name="discard_disks" hint="Otherwise the VM can return to them for seven days." value=${discardDisks} onChange=${setDiscardDisks} />`}
-      ${!existing && html`<${Checkbox} label="Keep the original UUID and addresses" name="keep_identity" value=${keepIdentity} onChange=${setKeepIdentity} />`}
+      ${!existing && html`<${SelectField} label="Identity" name="keep_identity" options=${IDENTITIES} hint="By default, a deleted VM of this cluster returns as itself under its own name." value=${identity} onChange=${setIdentity} />`}
       ${
         lostHost &&
         html`
@@ -181,7 +187,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
           />
         `
       }
-      ${!replace && html`<${Checkbox} label="Omit the labels" name="drop_labels" value=${dropLabels} onChange=${setDropLabels} />`}
+      <${Checkbox} label="Use the labels of the backup" name="labels_from_backup" hint="Otherwise a copy has no labels, and a replaced VM keeps its own." value=${backupLabels} onChange=${setBackupLabels} />
       <${Checkbox} label="Start the VM at once (live restore)" name="live" hint="The VM depends on the backup store until its disks are copied." value=${live} onChange=${setLive} />
       ${!live && html`<${Checkbox} label="Start the VM afterwards" name="power" value=${start} onChange=${setStart} />`}
     <//>

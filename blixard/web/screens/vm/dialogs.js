@@ -169,7 +169,7 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
       method="VmService/ApplyVm"
       request=${clone && !taken ? request : null}
       dryRun
-      summary="The clone is created on ${node}, with copies of the disks and its own addresses."
+      summary="The clone is created on ${node}, with copies of the disks and its own addresses. It gets no labels, replicas or high availability."
       success="Cloning ${name}"
       onDone=${() => navigate(href("vms", clone))}
       onClose=${onClose}

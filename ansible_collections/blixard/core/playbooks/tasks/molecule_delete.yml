@@ -1,6 +1,6 @@
 ---
 # Deletes the resources of the Molecule runs whose IDs match run_pattern. Volumes and deleted VMs have no labels, so
-# names select all resources. A clone or a renamed VM therefore survives, although it has the run's label.
+# names select all resources. A renamed VM therefore survives, although it has the run's label.
 - name: Delete the resources of the runs
   vars:
     name_pattern: -mol-({{ run_pattern }})-[0-9]+$

@@ -344,9 +344,11 @@ options:
         type: str
       clone_of: &id021
         description:
-          - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
+          - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the hardware of
             the source VM, copies of its disks and a new identity. Other options override the source's
             settings, but cannot select another image or a smaller disk.
+          - The clone inherits no labels, placement groups, replicas, high availability or autostart settings.
+            It inherits the user data only from a source that has never been started.
           - A running source keeps running, and its disks are copied as of a single point in time. A stopped
             source cannot start until the copy is complete. Increase O(wait_timeout) for large disks.
           - The clone starts on a node that O(vms[].placement) allows. On a shared pool, clones spread
@@ -462,21 +464,28 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id036
+      allow_duplicate_addresses: &id036
+        description:
+          - Allow an address that another VM has in its network-config, uses as its gateway or still has
+            in its guest, as for a router or a cold standby. Two interfaces can never have the same static
+            address.
+        type: bool
+        version_added: 0.20.0
+      disk_rate_limit: &id037
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id037
+      disk_iops_limit: &id038
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id038
+      network_rate_limit: &id039
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -484,12 +493,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id039
+      hostname: &id040
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id040
+      user_data: &id041
         description:
           - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
             is run in the guest. It is stored encrypted and shown only as a fingerprint.
@@ -500,16 +509,16 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id041
+      network_config: &id042
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
           - A string or a mapping. By default, a VM with several interfaces uses DHCP on all of them,
             and a VM with one interface uses the image's configuration.
-          - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
+          - A clone inherits a configuration without static addresses, updated with the clone's MAC addresses.
             An empty string removes the configuration of a VM that gets a static address in the same task.
         type: str
-      dns_servers: &id042
+      dns_servers: &id043
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Only a VM with a static address can change them later. Changes
@@ -517,7 +526,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      dhcp_identifier: &id043
+      dhcp_identifier: &id044
         description:
           - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac
             makes cloud-init select the MAC address. A clone, and a backup or an archive that becomes
@@ -528,7 +537,7 @@ options:
           - auto
           - mac
         version_added: 0.19.0
-      firmware: &id044
+      firmware: &id045
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -537,7 +546,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id045
+      graphics: &id046
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -549,7 +558,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id046
+      os: &id047
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -563,7 +572,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id047
+      disk_bus: &id048
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -575,7 +584,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id048
+      nic_model: &id049
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -588,7 +597,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id049
+      clock: &id050
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -598,31 +607,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id050
+      tpm: &id051
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id051
+      secure_boot: &id052
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id052
+      hyperv: &id053
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id053
+      drivers: &id054
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id054
+      generation_id: &id055
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -630,26 +639,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id055
+      smbios_uuid: &id056
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id056
+      smbios_serial: &id057
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id057
+      secure_boot_2023: &id058
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id058
+      boot_order: &id059
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -658,7 +667,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id059
+      hardware_revision: &id060
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -666,7 +675,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id060
+      devices: &id061
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -675,7 +684,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id061
+      video: &id062
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -687,7 +696,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id062
+      cloud_init_seed: &id063
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -699,7 +708,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id063
+      quiesce_replicas: &id064
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -710,7 +719,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id064
+      quiesce_backups: &id065
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -720,7 +729,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id065
+      ha: &id066
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -734,7 +743,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id066
+      max_loss: &id067
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -743,7 +752,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id067
+      on_crash: &id068
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -753,7 +762,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id068
+      autostart: &id069
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -763,13 +772,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id069
+      autostart_order: &id070
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id070
+      autostart_delay: &id071
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -812,39 +821,40 @@ options:
       image_streaming: *id033
       pool: *id034
       security_groups: *id035
-      disk_rate_limit: *id036
-      disk_iops_limit: *id037
-      network_rate_limit: *id038
-      hostname: *id039
-      user_data: *id040
-      network_config: *id041
-      dns_servers: *id042
-      dhcp_identifier: *id043
-      firmware: *id044
-      graphics: *id045
-      os: *id046
-      disk_bus: *id047
-      nic_model: *id048
-      clock: *id049
-      tpm: *id050
-      secure_boot: *id051
-      hyperv: *id052
-      drivers: *id053
-      generation_id: *id054
-      smbios_uuid: *id055
-      smbios_serial: *id056
-      secure_boot_2023: *id057
-      boot_order: *id058
-      hardware_revision: *id059
-      devices: *id060
-      video: *id061
-      cloud_init_seed: *id062
-      quiesce_replicas: *id063
-      quiesce_backups: *id064
-      ha: *id065
-      max_loss: *id066
-      on_crash: *id067
-      autostart: *id068
-      autostart_order: *id069
-      autostart_delay: *id070
+      allow_duplicate_addresses: *id036
+      disk_rate_limit: *id037
+      disk_iops_limit: *id038
+      network_rate_limit: *id039
+      hostname: *id040
+      user_data: *id041
+      network_config: *id042
+      dns_servers: *id043
+      dhcp_identifier: *id044
+      firmware: *id045
+      graphics: *id046
+      os: *id047
+      disk_bus: *id048
+      nic_model: *id049
+      clock: *id050
+      tpm: *id051
+      secure_boot: *id052
+      hyperv: *id053
+      drivers: *id054
+      generation_id: *id055
+      smbios_uuid: *id056
+      smbios_serial: *id057
+      secure_boot_2023: *id058
+      boot_order: *id059
+      hardware_revision: *id060
+      devices: *id061
+      video: *id062
+      cloud_init_seed: *id063
+      quiesce_replicas: *id064
+      quiesce_backups: *id065
+      ha: *id066
+      max_loss: *id067
+      on_crash: *id068
+      autostart: *id069
+      autostart_order: *id070
+      autostart_delay: *id071
 """

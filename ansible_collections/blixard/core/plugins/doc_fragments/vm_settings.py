@@ -115,6 +115,12 @@ options:
     type: list
     elements: str
     version_added: 0.13.0
+  allow_duplicate_addresses:
+    description:
+      - Allow an address that another VM has in its network-config, uses as its gateway or still has in
+        its guest, as for a router or a cold standby. Two interfaces can never have the same static address.
+    type: bool
+    version_added: 0.20.0
   disk_rate_limit:
     description:
       - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
@@ -158,8 +164,8 @@ options:
         Cannot be changed later.
       - A string or a mapping. By default, a VM with several interfaces uses DHCP on all of them, and
         a VM with one interface uses the image's configuration.
-      - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses. An
-        empty string removes the configuration of a VM that gets a static address in the same task.
+      - A clone inherits a configuration without static addresses, updated with the clone's MAC addresses.
+        An empty string removes the configuration of a VM that gets a static address in the same task.
     type: str
   dns_servers:
     description:

@@ -30,7 +30,7 @@ _OPTIONS_BY_STATE = {
     "verified": ("name", "backup", "all", "node"),
     "restored": (
         *("name", "backup", "node", "pool", "new_name", "replace", "keep_identity", "without_user_data"),
-        *("keep_volumes", "discard_disks", "live"),
+        *("keep_volumes", "discard_disks", "live", "new_identity", "labels_from_backup"),
         *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels", "detach"),
     ),
     "disk_restored": ("name", "backup", "node", "new_volume", "pool", "disk", "tenant", "detach"),
@@ -341,8 +341,8 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     request.update({option: params[option] for option in flags})
     request["new_labels"] = string_map("new_labels", params["new_labels"] or {})
     request["drop_labels"] = params["drop_labels"] or []
-    if params["discard_disks"]:  # Blixard 0.19.0 refuses this field, even if it is false.
-        request["discard_disks"] = True
+    # Blixard 0.19.0 refuses these fields, even if they are false.
+    request.update({option: True for option in ("discard_disks", "new_identity", "labels_from_backup") if params[option]})
     starts = params["start"] or params["live"]
     request["power"] = "running" if starts else "stopped"
     if params["detach"] and not check_mode:

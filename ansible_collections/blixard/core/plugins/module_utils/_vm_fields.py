@@ -60,6 +60,7 @@ SPEC_FIELDS = {
     'video': 'video',
     'cloud_init_seed': 'cloud_init_seed',
     'dhcp_identifier': 'dhcp_identifier',
+    'allow_duplicate_addresses': 'allow_duplicate_addresses',
 }
 """Option of blixard_vm -> field of VmSpec."""
 

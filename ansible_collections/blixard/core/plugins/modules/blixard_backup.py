@@ -77,8 +77,9 @@ options:
     type: str
   replace:
     description:
-      - Restore in place. On every run, the disks and the definition of the existing VM are replaced
+      - Restore in place. On every run, the disks and the hardware of the existing VM are replaced
         with those of the backup. The VM's current disks become an old disk, which expires after seven days.
+      - The VM keeps its addresses and its policy, such as its labels, replicas and high availability.
       - The VM must be stopped and must have no snapshots.
       - Without O(backup), only a backup that this cluster took of this VM is used. If the name
         matches only backups of an earlier VM or of another cluster, the task fails and lists their
@@ -106,11 +107,19 @@ options:
     type: str
     version_added: "0.14.0"
   keep_identity:
-    description: >-
-      Give the new VM the UUID, cloud-init instance ID and addresses of the original VM, which must
-      no longer exist.
+    description:
+      - Give the new VM the UUID, cloud-init instance ID, addresses and policy of the original VM, which must
+        no longer exist. A deleted VM of this cluster gets them by default, unless it gets a new name.
+      - Under its own name, another cluster's backup needs either this option or O(new_identity).
     type: bool
     default: false
+  new_identity:
+    description: >-
+      Create a copy even under the original name. A copy has its own UUID and addresses, and no user data,
+      labels, replicas or high availability.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   keep_volumes:
     description:
       - With O(replace), restore no volume. The VM keeps its current volumes and their data.
@@ -161,14 +170,15 @@ options:
     type: path
     version_added: "0.13.0"
   new_labels:
-    description: Labels to set on the restored VM, in addition to those of the backup.
+    description: Labels to set on the restored VM, in addition to those that it keeps.
     type: dict
+  labels_from_backup:
+    description: Use the labels of the backup. By default, a copy has none, and a replaced VM keeps its own.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   drop_labels:
-    description:
-      - Keys of the backup's labels to omit from the restored VM. V(*) omits all labels.
-      - A copy that keeps labels matches the same selectors as the original.
-        M(blixard.core.blixard_vms) with O(blixard.core.blixard_vms#module:purge) would delete it,
-        so the task warns about the labels that a copy keeps.
+    description: Keys of the labels to omit from the restored VM. V(*) omits all labels.
     type: list
     elements: str
   networks:
@@ -248,7 +258,6 @@ EXAMPLES = r"""
     name: web1
     state: restored
     new_name: web1-check
-    drop_labels: ["*"]
     new_labels: {purpose: check}
     start: true
 

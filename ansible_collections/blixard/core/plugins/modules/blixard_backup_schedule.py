@@ -71,6 +71,10 @@ options:
       monthly:
         description: Keep the newest backup of each month, for this many months.
         type: int
+      yearly:
+        description: Keep the newest backup of each year, for this many years.
+        type: int
+        version_added: "0.20.0"
   drill:
     description:
       - Restore drills of the backups that this schedule takes. See M(blixard.core.blixard_backup_drill).

@@ -59,6 +59,10 @@ options:
       monthly:
         description: Keep the newest backup of each month, for this many months.
         type: int
+      yearly:
+        description: Keep the newest backup of each year, for this many years.
+        type: int
+        version_added: "0.20.0"
   lock_days:
     description:
       - Each run locks the kept backups for at least this many further days, with S3 object lock in

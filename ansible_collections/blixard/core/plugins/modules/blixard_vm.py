@@ -321,9 +321,11 @@ options:
     version_added: "0.5.0"
   clone_of:
     description:
-      - Name of a VM to clone. If O(name) does not exist, it is created with the settings of the
+      - Name of a VM to clone. If O(name) does not exist, it is created with the hardware of the
         source VM, copies of its disks and a new identity. Other options override the source's
         settings, but cannot select another image or a smaller disk.
+      - The clone inherits no labels, placement groups, replicas, high availability or autostart
+        settings. It inherits the user data only from a source that has never been started.
       - A running source keeps running, and its disks are copied as of a single point in time. A
         stopped source cannot start until the copy is complete. Increase O(wait_timeout) for large
         disks.

@@ -83,7 +83,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "BACKUP_SCHEDULE": {
         **_TENANT,
         **_warn("a new schedule keeps all backups", "keep"),
-        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")),
+        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly", "yearly")),
     },
     "BMC": _warn("all CAs of the system are trusted", "ca_certificate"),
     "CLUSTER_BACKUP": _OVERWRITES,
@@ -116,7 +116,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
     "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),
     "OFFSITE_COPY": {
         **_warn("a new copy keeps all backups", "keep"),
-        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly")),
+        **_below("keep", _warn("the task does not set this rule", "last", "daily", "weekly", "monthly", "yearly")),
         **_warn("a new copy has no rate limit", "rate_mib"),
         **_refuse("a new copy locks no backups", "lock_days"),
     },

@@ -38,7 +38,7 @@ def call(path, method, **request):
 
 
 def is_test_guest(vm):
-    """Require both marks, because a user's clone of a test guest inherits the label."""
+    """Require both marks, because a user can give any VM the label."""
     return NAME.fullmatch(vm["name"]) and LABEL in vm["labels"]
 
 

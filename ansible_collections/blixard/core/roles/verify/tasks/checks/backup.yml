@@ -11,7 +11,7 @@
     new_name: "{{ blixard_verify_guest }}"
     store: "{{ blixard_verify_step.subject }}"
     node: "{{ blixard_verify_host.node }}"
-    new_labels: {blixard-verify: restored} # inherited labels would cause a warning
+    new_labels: {blixard-verify: restored}
     start: true
     wait_timeout: "{{ blixard_verify_timeout }}"
 
