@@ -156,7 +156,7 @@ async def test_a_dry_run_reports_a_damaged_image_only_if_it_is_needed(
     flip_bit(node, IN_IMAGE)
     await verify_backups(node)
     await restore(node, new_name="copy", dry_run=True)
-    error = await expect_error(restore(other, without_user_data=True, dry_run=True))
+    error = await expect_error(restore(other, new_identity=True, dry_run=True))
     assert "has chunks that are missing or damaged" in error.message
 
 

@@ -59,7 +59,7 @@ async def test_no_kind_of_restore_reads_other_packs(
     write_pack(store_path(node), [b"a chunk of another VM"])
     listings.clear()
 
-    await live_copies.begin(other, without_user_data=True)
+    await live_copies.begin(other, new_identity=True)
     assert await live_copies.read_export(other, "web1", 0, HEAD) == heads(node)[0]
     await live_copies.finish(other)
     assert disks(other) == disks(node)
@@ -90,7 +90,7 @@ async def test_a_hint_follows_repacked_chunks(
     assert not old_pack.exists()
     assert len(store_files(store_path(node), "moves")) == is_interrupted
     listings.clear()
-    await restore(other, without_user_data=True)
+    await restore(other, new_identity=True)
     assert (disks(other), listings) == (disks(node), [])
 
     await delete(node)

@@ -51,7 +51,7 @@ async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InPro
     assert (await list_backups(node, "web1")).default_backup == ""
     last = await restore(node, replace=True, backup=old.id)
     assert any(f"was taken of VM {old.uuid}, not of" in text for text in last.warnings)
-    assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "")
+    assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "new")
 
 
 async def test_verifying_a_vm_ignores_its_namesakes_backups(node: InProcessNode) -> None:

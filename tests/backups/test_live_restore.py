@@ -91,7 +91,7 @@ async def test_guest_reads_the_backup_and_keeps_its_writes_across_a_restart(
 ) -> None:
     await back_up(node)
     hold(other, phase)
-    await restore(other, live=True, without_user_data=True)
+    await restore(other, live=True, new_identity=True)
     assert other.vm("web1").state is VmState.RUNNING
     assert [await read_export(other, "web1", number, HEAD) for number in (0, 1)] == heads(node)
     for path in (*paths(node), *map(overlay_path, paths(other))):
@@ -181,7 +181,7 @@ async def test_damage_that_only_the_guest_has_read_marks_the_backup(
 
 async def test_no_cluster_deletes_the_backup(node: InProcessNode, other: InProcessNode) -> None:
     backup = await back_up(node)
-    await begin(other, without_user_data=True)
+    await begin(other, new_identity=True)
     assert (await expect_error(delete(node, backup))).reason == Reason.LIVE_COPY
     forced = r.DeleteVmBackupsRequest(backups=(backup.id,), data_lost=True)
     error = await expect_error(other.call("VmService/DeleteVmBackups", forced))
@@ -194,7 +194,7 @@ async def test_deletion_respects_a_pin_that_follows_its_first_check(
     node: InProcessNode, other: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     backup = await back_up(node)
-    await begin(other, without_user_data=True)
+    await begin(other, new_identity=True)
     unpinned = AsyncMock(return_value=set())
     monkeypatch.setattr("blixard.services.backup.service.pinned_backups", unpinned)
     assert (await expect_error(delete(node, backup))).reason == Reason.LIVE_COPY
@@ -208,7 +208,7 @@ async def test_restore_does_not_begin_after_a_deletion_has_read_the_pins(
     delete_manifests, errors = catalog._delete_manifests, []
 
     def restore_then_delete(store: OpenStore, labels: list[BackupLabel]) -> int:
-        attempt = begin(other, without_user_data=True)
+        attempt = begin(other, new_identity=True)
         errors.append(asyncio.run_coroutine_threadsafe(attempt, loop).exception(60))
         return delete_manifests(store, labels)
 

@@ -87,9 +87,9 @@ async def test_an_undeleted_vm_keeps_the_address_of_an_interface_with_a_new_mac(
     await node.apply(state=DesiredState.ABSENT)
     await node.wait("web1", WaitCondition.ABSENT)
     await node.apply("other", image="tiny", nics=(NicSpec(mac=mac),))
-    await node.call("VmService/UndeleteVm", r.UndeleteVmRequest(name="web1"))
-    assert node.vm("web1").spec.nics[0].mac != mac
-    await assert_defined_with_layout(node, "web1")
+    await node.call("VmService/UndeleteVm", r.UndeleteVmRequest(name="web1", new_name="old"))
+    assert node.vm("old").spec.nics[0].mac != mac
+    await assert_defined_with_layout(node, "old")
 
 
 async def test_another_cluster_keeps_the_machine_type_until_the_user_changes_it(
@@ -99,7 +99,7 @@ async def test_another_cluster_keeps_the_machine_type_until_the_user_changes_it(
     await back_up(node)
     await other.upgrade_hypervisor()
     await raise_platform(other)
-    await restore(other, without_user_data=True)
+    await restore(other, new_identity=True)
     vm = other.vm("web1")
     assert vm.layout == replace(layout_for(vm), platform=0)
 

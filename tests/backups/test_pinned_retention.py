@@ -20,7 +20,7 @@ async def test_schedule_keeps_the_backup_that_another_cluster_has_pinned(
     monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.MIN_INTERVAL_SECONDS", 0.01)
     await set_schedule(node, all_vms=True, every_seconds=3600, keep=Retention(last=1))
     (pinned,) = await run_hourly(node, range(1, 2))
-    await live_copies.begin(other, without_user_data=True)
+    await live_copies.begin(other, new_identity=True)
     (newest,) = await run_hourly(node, range(2, 3))
     assert set(await stored_backups(node)) == {pinned, newest}
     await live_copies.finish(other)

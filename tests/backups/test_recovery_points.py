@@ -80,7 +80,7 @@ async def test_verdicts_survive_the_cluster(node: InProcessNode, other: InProces
     ]
     assert await ranked(node) == [(PointKind.DISKS, PointVerdict.UNCHECKED), *backups]
     assert await ranked(other) == backups
-    assert (await restore(other, dry_run=True)).backup == verified
+    assert (await restore(other, new_identity=True, dry_run=True)).backup == verified
     await drill(node, "true")
     assert (await ranked(other))[0] == (failed, PointVerdict.DRILL_PASSED)
     await client_of(node).delete_vm_backups([passed, verified, failed])

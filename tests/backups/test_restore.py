@@ -76,11 +76,11 @@ async def test_backup_is_restored_as_a_copy(node: InProcessNode) -> None:
     await node.wait("web2", W.RUNNING)
     old, new = node.vm("web1"), node.vm("web2")
     assert disks(node, "web2") == disks(node)
-    assert (new.spec.hostname, new.spec.labels, new.image) == ("web2", old.spec.labels, "tiny:1")
+    assert (new.spec.hostname, new.spec.labels, new.image) == ("web2", {}, "tiny:1")
     assert new.uuid != old.uuid
     assert new.spec.nics[0].mac != old.spec.nics[0].mac
     assert new.spec.nics[0].address != old.spec.nics[0].address
-    assert user_data(node, "web2") == SECRET
+    assert not new.user_data_fingerprint
 
 
 async def test_each_restore_gets_a_new_generation_id(node: InProcessNode) -> None:
@@ -129,20 +129,19 @@ async def test_backup_is_restored_in_place(node: InProcessNode) -> None:
     assert not (await back_up(node)).incremental
 
 
-async def test_labels_are_set_dropped_or_kept_with_a_warning(node: InProcessNode) -> None:
+async def test_a_copy_gets_only_the_labels_that_the_request_asks_for(node: InProcessNode) -> None:
     await node.apply(labels={"team": "shop", "set": "web"})
     await back_up(node)
-    cases: list[tuple[dict[str, Any], dict[str, str], str]] = [
-        ({}, {"team": "shop", "set": "web"}, "set=web, team=shop"),
-        ({"drop_labels": ("set", "absent")}, {"team": "shop"}, "team=shop"),
-        ({"new_labels": {"set": "rescue"}}, {"team": "shop", "set": "rescue"}, "team=shop"),
-        ({"drop_labels": ("*",), "new_labels": {"a": "b"}}, {"a": "b"}, ""),
+    saved: dict[str, Any] = {"labels_from_backup": True}
+    cases: list[tuple[dict[str, Any], dict[str, str]]] = [
+        ({"new_labels": {"a": "b"}}, {"a": "b"}),
+        (saved | {"drop_labels": ("set", "absent")}, {"team": "shop"}),
+        (saved | {"new_labels": {"set": "rescue"}}, {"team": "shop", "set": "rescue"}),
+        (saved | {"drop_labels": ("*",), "new_labels": {"a": "b"}}, {"a": "b"}),
     ]
-    for number, (options, labels, kept) in enumerate(cases):
-        last = await restore(node, new_name=f"copy{number}", **options)
+    for number, (options, labels) in enumerate(cases):
+        await restore(node, new_name=f"copy{number}", **options)
         assert node.vm(f"copy{number}").spec.labels == labels
-        warned = [text.partition(" labels ")[2].partition(":")[0] for text in last.warnings]
-        assert "".join(warned) == kept
     for field, value in (("new_labels", {"a b": ""}), ("drop_labels", ("set=web",))):
         error = await expect_error(restore(node, new_name="bad", **{field: value}))
         assert (error.code, error.field.partition(".")[0]) == (Code.INVALID_ARGUMENT, field)
@@ -224,7 +223,8 @@ async def test_vm_is_restored_on_a_new_cluster_with_its_identity(
     )
     assert (disks(other), user_data(other)) == (disks(node), SECRET)
     assert other.images.path(now.image_sha256).read_bytes() == IMAGE
-    await restore(other, "uefi")
+    assert "was taken by another cluster" in (await expect_error(restore(other, "uefi"))).message
+    await restore(other, "uefi", new_identity=True)
     files = Layout(other.root).vm(other.vm("uefi").uuid)
     assert BootState(files.nvram.read_bytes(), files.tpm_state.read_bytes()) == state
     assert other.vm("uefi").disk_bytes == node.vm("uefi").disk_bytes
@@ -237,7 +237,7 @@ async def test_restore_handles_an_image_name_with_other_content(
     await node.apply(cdrom="disc")
     await back_up(node)
     await other.upload(seeded_bytes("another image", 1024))
-    last = await restore(other, without_user_data=True, networks=("lan",))
+    last = await restore(other, new_identity=True, networks=("lan",))
     assert last.warnings[0] == "the CD-ROM drive is left empty: the cluster has no image disc:1"
     assert other.vm("web1").image.startswith("web1:vm-")
     assert other.vm("web1").spec.nics[0].network == "lan"
@@ -295,7 +295,7 @@ async def test_quotas_count_only_added_resources(node: InProcessNode) -> None:
     [
         ("VmService/CreateVm", {"new_name": "web2"}),
         ("VmService/StartVm", {"new_name": "web2", "power": Power.RUNNING}),
-        ("VmService/UpdateVm", {"new_name": "web2", "drop_labels": ("team",)}),
+        ("VmService/UpdateVm", {"new_name": "web2"}),
         ("VmService/DeleteVm", {"replace": True}),
         ("VolumeService/DeleteVolume", {"replace": True}),
     ],
@@ -324,7 +324,7 @@ async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
         assert error.reason == Reason.POLICY_FORBIDS
 
 
-async def test_a_deleted_vm_that_loses_its_address_causes_a_warning(node: InProcessNode) -> None:
+async def test_a_deleted_vm_gets_its_chosen_nat_address_back(node: InProcessNode) -> None:
     await node.apply(nics=(NicSpec(network="nat"),))
     prefix, _, host = str(node.vm("web1").spec.nics[0].address).rpartition(".")
     address = f"{prefix}.{11 if host == '10' else 10}"
@@ -332,5 +332,5 @@ async def test_a_deleted_vm_that_loses_its_address_causes_a_warning(node: InProc
     await back_up(node)
     await node.apply(state=DesiredState.ABSENT, force=True)
     await node.wait("web1", W.ABSENT)
-    warning = (await restore(node)).warnings[-1]
-    assert address in warning and "--keep-identity" in warning
+    await restore(node)
+    assert node.vm("web1").spec.nics[0].address == address

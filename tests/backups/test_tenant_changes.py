@@ -59,7 +59,7 @@ async def test_a_restored_image_leaves_the_catalogue_name_free(
     await node.upload(seeded_bytes("debian", 1024), name="debian", version="13", tenant="shared")
     await node.apply("shop", image="debian:13", tenant="red")
     await back_up(node, "shop")
-    await restore(other, "shop")
+    await restore(other, "shop", new_identity=True)
     assert list(other.state.images) == ["debian-restored:13"]
     assert not (await other.apply("shop", image="debian:13")).changed
 

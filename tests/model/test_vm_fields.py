@@ -20,6 +20,7 @@ from blixard.model.vm_fields import (
     FIELDS,
     Change,
     Field,
+    FieldClass,
     FieldType,
     Kind,
 )
@@ -45,6 +46,12 @@ def test_every_field_of_the_spec_has_its_row_in_order() -> None:
         name: FieldType.CHOICE if isinstance(hint, EnumType) else TYPES[hint]
         for name, hint in hints.items()
     }
+
+
+def test_every_field_needs_a_class() -> None:
+    declared = {field.name: field for field in msgspec.structs.fields(Field)}
+    assert declared["field_class"].required
+    assert {row.field_class for row in FIELDS if row.is_copied} == {FieldClass.POLICY}
 
 
 def example(row: Field) -> object:

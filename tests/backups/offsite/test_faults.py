@@ -143,7 +143,7 @@ def test_more_objects_than_one_listing_returns(endpoint: str, sites: Sites) -> N
         bucket.write(key, b"overwritten again")
         bucket.s3.delete_object(Bucket=bucket.name, Key=key)
     other = sites(bucket, name="other")
-    other.client.restore_vm("web1", backup=backup.id, store="offsite")
+    other.client.restore_vm("web1", backup=backup.id, store="offsite", new_identity=True)
     assert other.disks() == site.disks()
 
 

@@ -25,7 +25,7 @@ def test_pin_outlasts_the_restoring_daemon(endpoint: str, sites: Sites) -> None:
     first.back_up("restored")
     expected = first.disks()
     first.copy()
-    second.client.restore_vm("web1", store="offsite", live=True)
+    second.client.restore_vm("web1", store="offsite", live=True, new_identity=True)
     second.client.wait_vm("web1", [WaitCondition.RUNNING])
     second.daemon.kill()
     first.back_up("newer")

@@ -129,9 +129,9 @@ def test_the_download_of_an_image_continues_after_an_outage_that_was_too_long(
     new = sites(bucket, name="other", prelude=prelude, **{"backup.threads": "1"})
     proxy.choose_fault = lambda line: Fault.UNAVAILABLE if saved_bytes(new) else None
     with pytest.raises(BlixardError, match=r"503.*repeat the restore on node other"):
-        new.client.restore_vm("imported", store="offsite")
+        new.client.restore_vm("imported", store="offsite", new_identity=True)
     proxy.choose_fault, proxy.pack_bytes = lambda line: None, 0
-    new.client.restore_vm("imported", store="offsite")
+    new.client.restore_vm("imported", store="offsite", new_identity=True)
     assert proxy.pack_bytes < DATA_BYTES - 20 * MIB
     assert new.client.image("large").sha256 == old.client.image("large").sha256
 

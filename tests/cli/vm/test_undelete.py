@@ -31,8 +31,9 @@ async def test_a_snapshot_without_volumes_is_retained(
     if not volumes:
         await output("volume delete data --yes")
     advice = deletion.split("'")[1].removeprefix("blixard ")
-    assert "keeps the labels set=db of db" in await output(f"{advice} --as old")
+    await output(f"{advice} --as old")
     vm = cluster.node.vm("old")
+    assert not vm.spec.labels
     assert [snapshot.name for snapshot in vm.kept_snapshots] == ["early"]
     assert vm.snapshot_scope("early").later_volumes == volumes
     await output("vm snapshot revert old early --yes")

@@ -82,6 +82,7 @@ WEB = {
     "smbios_serial": "0042",
     "cloud_init_seed": "auto",
     "dhcp_identifier": "mac",
+    "allow_duplicate_addresses": True,
     "cpu_model": "fake",
     "hardware_revision": 0,
     "video": "none",
@@ -146,7 +147,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         "at": ["14:30"],
         "weekdays": ["sun"],
         "time_zone": "Europe/Berlin",
-        "keep": {"last": 1, "daily": 2, "weekly": 3, "monthly": 4},
+        "keep": {"last": 1, "daily": 2, "weekly": 3, "monthly": 4, "yearly": 5},
     }
     limits = {"vms": 1, "vcpus": 1, "memory": "1.5GiB", "disk": 1025, "images": 5, "backups": 6}
     limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3}

@@ -77,7 +77,11 @@ def test_a_vm_is_restored_once_unless_it_is_replaced(task: Task, backup: Task) -
     restore(replace=True, fails=True)
     task("vm", name="web1", state="stopped", labels={"since": "then"})
     vm = restore(replace=True, start=True)["vm"]
-    assert (vm["uuid"], vm["spec"]["labels"], vm["status"]["state"]) == (uuid, {}, "running")
+    assert (vm["uuid"], vm["spec"]["labels"], vm["status"]["state"]) == (
+        uuid,
+        {"since": "then"},
+        "running",
+    )
 
 
 @pytest.mark.usefixtures("backup")
@@ -172,11 +176,11 @@ def test_restored_vm_without_the_selector_label_survives_a_purge(
     declare()
     backup(name="books1")
     restore = partial(backup, name="books1", state="restored")
-    assert "labels set=books" in restore(new_name="kept")["warnings"][0]
-    relabel = partial(restore, new_name="rescue", drop_labels=["set"], new_labels={"for": 1})
+    restore(new_name="member", labels_from_backup=True)
+    relabel = partial(restore, new_name="rescue", new_labels={"for": 1})
     assert 'labels: {"for": "1"}' in relabel(check=True)["diff"]["after"]
     assert not relabel()["warnings"]
-    assert "warning" not in command("vm backup restore books1 --name bare --no-labels --label a=b")
+    assert "warning" not in command("vm backup restore books1 --name bare")
     declare()
     assert sorted(names(task)) == ["bare", "books1", "rescue"]
 

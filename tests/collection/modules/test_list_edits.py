@@ -19,7 +19,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import
 from ansible_collections.blixard.core.plugins.plugin_utils._missing_values import (
     check_missing_values,
 )
-from tests.collection.modules.conftest import SMALL, Task, names
+from tests.collection.modules.conftest import SMALL, Task
 
 WRITERS = 12
 
@@ -47,15 +47,10 @@ def test_single_labels_are_added_and_removed(task: Task) -> None:
     assert change(vm, labels={"a": "1"})["vm"]["spec"]["labels"] == {"a": "1"}
 
 
-def test_a_clone_warns_about_the_labels_that_it_inherits(task: Task) -> None:
+def test_a_clone_has_only_the_labels_of_its_task(task: Task) -> None:
     task("vm", name="db", labels={"set": "db", "template": "1"}, **SMALL)
-    clone = partial(task, "vm", name="copy", clone_of="db")
-    created = clone(labels={"a": "1"}, purge_labels=False, remove_labels=["template"])
-    assert created["vm"]["spec"]["labels"] == {"set": "db", "a": "1"}
-    assert "keeps the labels set=db of db" in created["warnings"][0]
-    clone(state="absent")
-    assert names(task) == ["db"]
-    assert "warnings" not in clone(labels={"set": "db"})
+    created = task("vm", name="copy", clone_of="db", labels={"a": "1"}, purge_labels=False)
+    assert created["vm"]["spec"]["labels"] == {"a": "1"}
 
 
 def test_single_rules_are_added_and_removed(task: Task) -> None:

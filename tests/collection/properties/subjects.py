@@ -8,7 +8,7 @@ from tests.collection.properties.values import POLICY, SSH_RULE, Options
 
 SHOP = {"tenant": "shop"}
 VM = {"image": "base:1", "memory": "64", "nics": [{"network": "backend"}], **SHOP}
-_KEEP = {"keep.last": 1, "keep.daily": 2, "keep.weekly": 3, "keep.monthly": 4}
+_KEEP = {"keep.last": 1, "keep.daily": 2, "keep.weekly": 3, "keep.monthly": 4, "keep.yearly": 5}
 
 
 @dataclass(frozen=True)

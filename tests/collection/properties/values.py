@@ -78,7 +78,7 @@ SAMPLES: Mapping[str, Sequence[Any]] = {
     "at": [["02:30"], ["9pm", "11:00"]],
     "weekdays": [["sun"], ["mon-fri"]],
     "time_zone": ["Europe/Berlin", "UTC"],
-    "last daily weekly monthly": [0, 5, 9],
+    "last daily weekly monthly yearly": [0, 5, 9],
     "command": [["echo", "a b"], ["true"]],
     "offsite_copy.node": [""],
     "vm_retention.keep": ["7d", "36h"],

@@ -207,10 +207,10 @@ def test_backup_and_restore_jobs_say_what_they_select(job: Job, task: Task) -> N
     assert "No VM has the labels tier=bd" in job("backup", backup_labels="tier=bd", fails=True)
     job("backup", backup_labels="tier=db,env=prod")
     copy = {"restore_vm": "db", "restore_new_name": "web", "restore_start": "no"}
-    job("restore", **copy, restore_drop_labels="tier, env")
+    job("restore", **copy, restore_labels_from_backup="yes", restore_drop_labels="tier, env")
     assert task("vm_info", name="web")["vms"][0]["spec"]["labels"] == {"os": "linux"}
     output = job("restore", "--check", **copy, restore_replace="yes")
-    assert "of db overwrites the disks and settings of VM web" in output
+    assert "of db overwrites the disks and hardware of VM web" in output
 
 
 @pytest.mark.long

@@ -36,7 +36,7 @@ async def test_the_second_run_changes_nothing(
 
     await client.delete_vm("web2", force=True)
     await client.wait_vm("web2", [WaitCondition.ABSENT])
-    lost = ("-erestore_vm=web2", "-erestore_keep_identity=yes")
+    lost = ("-erestore_vm=web2",)
     assert await run("restore", "--check", *lost) == 1
     assert [await run("restore", *lost) for _ in range(2)] == [1, 0]
     assert (await client.vm("web2")).uuid == taken["web2"].uuid
@@ -46,7 +46,7 @@ async def test_the_second_run_changes_nothing(
     await run("restore", "-erestore_vm=web9", code=2)
     await client.delete_vm("web1", force=True)
     await client.wait_vm("web1", [WaitCondition.ABSENT])
-    assert await run("restore", "-erestore_vm=web1") == 1
+    assert await run("restore", "-erestore_vm=web1", "-erestore_new_identity=yes") == 1
     # The new web1 has a new UUID, so the existing backup belongs to a different VM.
     assert await run("restore", "-erestore_vm=web1", "-erestore_replace=true", code=2) == 0
     await client.create_snapshot("db1", "kept")

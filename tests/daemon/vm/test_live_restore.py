@@ -94,7 +94,7 @@ async def test_modules_restore_cancel_and_wait(pair: Pair, outage: list[str]) ->
     outage.clear()
     status = (await pair.task("vm_live_copy", name="copy"))["vm"]["status"]
     assert (status["state"], status["live_copy"]) == ("running", None)
-    await pair.until(lambda state: state.vm("copy").has_copy and not state.vm("clone").clone_of)
+    await pair.until(lambda state: not state.vm("clone").clone_of)
 
 
 async def test_host_is_lost_during_a_live_restore(

@@ -43,6 +43,11 @@ def test_retention_over_a_year_of_nightly_backups() -> None:
     }
 
 
+def test_yearly_keeps_the_last_backup_of_each_calendar_year() -> None:
+    taken = ["2024-12-31 12:00", "2025-01-01 12:00", "2025-12-31 12:00", "2026-06-01 12:00"]
+    assert retained(taken, "2026-06-02", yearly=2) == dict.fromkeys(taken[2:], "yearly")
+
+
 def test_days_follow_the_time_zone() -> None:
     taken = ["2026-06-01 12:00", "2026-06-01 22:30"]
     assert set(retained(taken, "2026-06-02", daily=2)) == {taken[1]}

@@ -73,7 +73,7 @@ async def test_restore_of_older_labels_warns(node: InProcessNode) -> None:
     await back_up(node)
     await node.apply("web1", labels=PROD)
     await set_schedule(node, **NIGHTLY)
-    request = r.RestoreVmRequest(name="web1", replace=True, dry_run=True)
+    request = r.RestoreVmRequest(name="web1", replace=True, labels_from_backup=True, dry_run=True)
     assert any([ended(item) async for item in node.stream("VmService/RestoreVm", request)])
 
 

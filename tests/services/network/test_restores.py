@@ -17,6 +17,7 @@ from tests.services.network.test_security_groups import NAT, delete, put
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm import backups
 
+NEW_NAT = (NicSpec(network="nat", mac="52:54:00:00:00:99"),)
 FORWARDED = NicSpec(network="nat", forwards=(Forward(host_port=2222, guest_port=22),))
 
 
@@ -29,12 +30,12 @@ async def back_up(node: InProcessNode, **fields: Any) -> VmSpec:
     return node.vm("web1").spec
 
 
-async def check_keeps_current_settings(node: InProcessNode, warning: str) -> None:
+async def check_keeps_current_settings(node: InProcessNode, warning: str = "") -> None:
     await node.wait("web1", WaitCondition.DEFINED)
     before = node.vm("web1").spec
     last = await backups.restore(node, replace=True)
     assert node.vm("web1").spec == before
-    assert any(warning in text for text in last.warnings)
+    assert [warning in text for text in last.warnings] == ([True] if warning else [])
 
 
 async def test_restore_in_place_after_a_group_was_deleted(node: InProcessNode) -> None:
@@ -42,20 +43,20 @@ async def test_restore_in_place_after_a_group_was_deleted(node: InProcessNode) -
     await back_up(node, nics=NAT, security_groups=("db",))
     await node.apply(update_mask=("security_groups",))
     await delete(node)
-    await check_keeps_current_settings(node, "current security groups")
+    await check_keeps_current_settings(node)
 
 
 async def test_restore_in_place_after_the_vm_joined_a_group(node: InProcessNode) -> None:
     await put(node)
     await back_up(node)
-    await node.apply(nics=NAT, security_groups=("db",))
+    await node.apply(nics=NEW_NAT, security_groups=("db",))
     await check_keeps_current_settings(node, "cannot filter")
 
 
 async def test_restore_in_place_after_a_transfer(node: InProcessNode) -> None:
     await put_network(node, "backend", bridge="br0", tenant="default")
     await back_up(node, nics=(NicSpec(network="backend"),))
-    transfer = r.UpdateVmRequest(spec=VmSpec(name="web1", nics=NAT), new_tenant="acme")
+    transfer = r.UpdateVmRequest(spec=VmSpec(name="web1", nics=NEW_NAT), new_tenant="acme")
     await node.call("VmService/UpdateVm", transfer)
     await check_keeps_current_settings(node, "another tenant")
 
@@ -64,10 +65,12 @@ async def test_restore_in_place_uses_the_interfaces_of_the_backup_while_they_are
     node: InProcessNode,
 ) -> None:
     original = await back_up(node, nics=(FORWARDED,))
-    await node.apply(nics=NAT)
+    await node.apply(nics=NEW_NAT)
     await backups.restore(node, replace=True)
     assert node.vm("web1").spec == original
     await node.apply(nics=NAT)
+    await check_keeps_current_settings(node)
+    await node.apply(nics=NEW_NAT)
     await node.apply("web2", image="tiny", nics=(FORWARDED,))
     await check_keeps_current_settings(node, "already forwarded")
 

@@ -102,7 +102,7 @@ async def test_clone_equals_its_source_except_for_its_identity(node: InProcessNo
     await node.wait("web2", W.DEFINED)
     source, copy = node.vm("web1"), node.vm("web2")
     same = replace(copy.spec, name="web1", hostname="web1", nics=source.spec.nics)
-    assert same == replace(source.spec, dhcp_identifier=DhcpIdentifier.MAC)
+    assert same == replace(source.spec, labels={}, dhcp_identifier=DhcpIdentifier.MAC)
     assert copy.spec.hostname == "web2"
     assert copy.uuid != source.uuid
     macs = {nic.mac for vm in (source, copy) for nic in vm.spec.nics}

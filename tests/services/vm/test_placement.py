@@ -103,18 +103,13 @@ async def test_violated_rule_gives_a_warning_and_migrates_nothing(pair: InProces
     )
 
 
-async def test_clone_stays_if_its_inherited_rules_leave_no_node(pair: InProcessNode) -> None:
+async def test_clone_joins_no_placement_group_of_its_source(pair: InProcessNode) -> None:
     await pair.propose(c.CordonNode(node="n2"))
     await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1", placement=APART)
     await pair.wait("web1", WaitCondition.STOPPED)
     request = r.CloneVmRequest(name="web1", spec=VmSpec(name="web2"))
     reply = await pair.call("VmService/CloneVm", request)
-    assert (reply.vm.node, reply.vm.home, reply.vm.spec.placement) == ("n1", "", APART)
-    assert reply.warnings == (
-        "placement.apart web keeps VM web2 off node n1, which has web1: the VM stays on its "
-        "current node until "
-        "it is migrated",
-    )
+    assert (reply.vm.node, reply.vm.spec.placement.apart, reply.warnings) == ("n1", (), ())
 
 
 async def test_import_is_placed_elsewhere_if_the_local_node_is_cordoned(
@@ -178,9 +173,11 @@ async def test_invalid_placement_names_its_field(
 
 
 async def test_policy_keeps_a_clone_off_a_node(pair: InProcessNode) -> None:
-    await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1", placement=APART)
+    placement = PlacementSpec(prefer_apart=("web",))
+    await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1", placement=placement)
     await pair.wait("web1", WaitCondition.STOPPED)
-    request = r.ApplyVmRequest(spec=VmSpec(name="web2"), clone_of="web1", dry_run=True)
+    spec = VmSpec(name="web2", placement=placement)
+    request = r.ApplyVmRequest(spec=spec, clone_of="web1", dry_run=True)
 
     async def planned_node() -> str:
         reply = await pair.call(

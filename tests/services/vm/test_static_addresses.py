@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.seed import seed_files
 from blixard.model import requests as r
-from blixard.model.errors import Code
+from blixard.model.errors import BlixardError, Code
 from blixard.model.network import NetworkSpec
 from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, NicSpec, WaitCondition
@@ -147,21 +147,25 @@ async def test_changes_between_dhcp_and_static_warn(server: InProcessNode) -> No
     assert "without DNS servers" in reply.warnings[0] and "second start" in reply.warnings[1]
 
 
-async def test_likely_mistakes_warn(server: InProcessNode) -> None:
+async def test_addresses_in_use_are_refused_and_likely_mistakes_warn(server: InProcessNode) -> None:
     async def warnings(nics: tuple[NicSpec], image: str = "tiny", **call: Any) -> str:
         reply = await server.apply(
             "web2", image=image, nics=nics, dns_servers=DNS, dry_run=True, **call
         )
         return " ".join(reply.warnings)
 
-    assert "192.0.2.1 is the gateway of VM web1" in await warnings(static("192.0.2.1/24"))
+    with pytest.raises(BlixardError, match=r"192\.0\.2\.1 is the gateway of VM web1"):
+        await warnings(static("192.0.2.1/24"))
+    assert not await warnings(static("192.0.2.1/24"), allow_duplicate_addresses=True)
     assert "check the prefix length" in await warnings(static("192.0.2.22/2"))
     (warning,) = (await server.apply(nics=static("192.0.2.12/24"))).warnings
     assert "loses the gateway 192.0.2.1 " in warning
 
-    assert "VM web1 still uses 192.0.2.21" in await warnings(NICS)
+    with pytest.raises(BlixardError, match=r"VM web1 still uses 192\.0\.2\.21"):
+        await warnings(NICS)
     await server.upload(b"shop" * 256, name="own", tenants=("shop",))
-    assert "another VM still uses" in await warnings(NICS, "own", tenants=("shop",))
+    with pytest.raises(BlixardError, match="another VM still uses"):
+        await warnings(NICS, "own", tenants=("shop",))
     vlan = NetworkSpec(name="vlan", bridge="br0", vlan=10)
     await server.call("NetworkService/SetNetwork", r.SetNetworkRequest(spec=vlan))
     assert not await warnings(static("192.0.2.21/24", network="vlan"))
@@ -199,7 +203,7 @@ async def test_an_undeleted_vm_gives_up_a_taken_address(server: InProcessNode) -
     await server.apply(state=DesiredState.ABSENT, force=True)
     await server.wait("web1", WaitCondition.ABSENT)
     await server.apply("web2", image="tiny", nics=NICS)
-    reply = await server.call("VmService/UndeleteVm", r.UndeleteVmRequest(name="web1"))
+    reply = await server.call("VmService/UndeleteVm", r.UndeleteVmRequest("web1", new_name="old"))
     assert not reply.vm.spec.static_ips and "uses DHCP" in reply.warnings[0]
 
 

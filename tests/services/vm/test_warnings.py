@@ -63,14 +63,14 @@ async def test_valid_or_unused_data_gives_no_warning(node: InProcessNode) -> Non
     assert reply.warnings == ()
 
 
-async def test_duplicate_static_address_gives_a_warning(node: InProcessNode) -> None:
+async def test_clone_without_the_address_of_its_source_gives_a_warning(node: InProcessNode) -> None:
     given = {"image": "tiny", "nics": LAN, "state": STOPPED}
     await node.apply(**given, network_config=static())
     await node.wait("web1", W.DEFINED)
     for dry_run in (True, False):
         reply = await node.apply("web2", clone_of="web1", dry_run=dry_run)
         (warning,) = reply.warnings
-        assert "VM web1 also uses 10.0.0.5 on network lan" in warning
+        assert "web2 uses DHCP" in warning
     other = await node.apply("web3", **given, network_config=static(address="10.0.0.6"))
     elsewhere = await node.apply("web4", **given | {"nics": ()}, network_config=static())
     assert (other.warnings, elsewhere.warnings) == ((), ())
@@ -79,7 +79,11 @@ async def test_duplicate_static_address_gives_a_warning(node: InProcessNode) -> 
 async def test_clone_and_import_get_their_own_macs_in_network_config(node: InProcessNode) -> None:
     mac = "52:54:00:00:00:01"
     nics = (NicSpec(network="lan", mac=mac), NicSpec())
-    await node.apply(image="tiny", nics=nics, state=STOPPED, network_config=static(mac.upper()))
+
+    def dhcp(mac: str) -> str:
+        return static(mac).replace("addresses: [10.0.0.5/24]", "dhcp4: true")
+
+    await node.apply(image="tiny", nics=nics, state=STOPPED, network_config=dhcp(mac.upper()))
     await node.wait("web1", W.DEFINED)
     await node.apply("web2", clone_of="web1")
     await node.wait("web2", W.DEFINED)
@@ -88,8 +92,8 @@ async def test_clone_and_import_get_their_own_macs_in_network_config(node: InPro
     for name in ("web2", "web3"):
         spec = node.vm(name).spec
         assert spec.nics[0].mac != mac
-        assert spec.network_config == static(spec.nics[0].mac)
-        assert spec.network_config.encode() in seed(node, name)
+        assert spec.network_config == dhcp(spec.nics[0].mac)
+        assert spec.nics[0].mac.encode() in seed(node, name)
     given = await node.apply("web4", clone_of="web1", network_config=static())
     assert given.vm is not None
     assert given.vm.spec.network_config == static(), "a given config is not rewritten"

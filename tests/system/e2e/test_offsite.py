@@ -86,7 +86,7 @@ def test_guest_boots_from_a_locked_bucket_after_the_loss_of_everything_else(
             assert done.returncode == 0, done.stderr
             assert target.read_text() == "figures\n"
         with cluster(settings) as (client, _):
-            client.restore_vm(NAME, store="offsite", live=True)
+            client.restore_vm(NAME, store="offsite", live=True, keep_identity=True)
             assert in_guest(client, CHECKSUMS) == checksums
             client.wait_vm(NAME, [WaitCondition.COPIED], timeout_seconds=600)
             assert in_guest(client, f"echo 3 >/proc/sys/vm/drop_caches; {CHECKSUMS}") == checksums

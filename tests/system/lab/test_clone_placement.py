@@ -17,10 +17,14 @@ def test_clones_boot_apart_on_local_and_shared_storage() -> None:
         client, first = cluster.client, next(iter(cluster.hosts))
         client.set_pool(POOLS[0])
         wait_for(lambda: not any(n.problem for n in client.pools()[0].nodes), "the pool is ready")
+        apart = PlacementSpec(apart=("db",))
         (source,) = cluster.start_guests(
-            [first], ha=False, placement=PlacementSpec(apart=("db",)), disks=(DiskSpec("data", 8),)
+            [first], ha=False, placement=apart, disks=(DiskSpec("data", 8),)
         )
-        specs = (VmSpec(name="on-local"), VmSpec(name="on-shared", pool=POOLS[0].name))
+        specs = (
+            VmSpec(name="on-local", placement=apart),
+            VmSpec(name="on-shared", placement=apart, pool=POOLS[0].name),
+        )
         for spec in specs:
             client.clone_vm(source.name, spec, power=Power.RUNNING)
         for spec in specs:

@@ -210,7 +210,7 @@ def test_no_acknowledged_record_is_lost(site: Site, phase: str, victim: str) -> 
     site.clear()
     volume = bytearray(BACKED_UP[1])
     site.hold("setup" if phase == "setup" else "copy")
-    site.client.restore_vm(NAME, live=True)
+    site.client.restore_vm(NAME, live=True, new_identity=True)
     if phase != "setup":
         site.wait_for_records(9)  # The first records are in the image's part of the disk.
         site.write_volume(volume)

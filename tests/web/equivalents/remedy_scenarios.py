@@ -40,13 +40,13 @@ def backup_chosen_by_the_cluster(cluster: WebCluster, _directory: Path) -> Round
     client.create_vm(spec, on_node="n1")
     client.wait_vm("hurt", [WaitCondition.DEFINED])
     client.backup_vm("hurt", store="nas")
-    client.update_vm(VmSpec(name="hurt", description="after the backup"))
+    client.update_vm(VmSpec(name="hurt", vcpus=3))
     disk = "vm backup restore-disk hurt --disk hurt-data --to hurt-copy"
     root = "vm backup restore hurt --replace --keep-volumes"
     yield [
         advised("backup-store.prune", "vm backup prune --store nas --node n1", {}),
         advised("backup.restore-disk", disk, {"volume/hurt-copy": {"size_mib": 8}}),
-        advised("backup.restore", root, {"vm/hurt": {"description": ""}}, confirmation="hurt"),
+        advised("backup.restore", root, {"vm/hurt": {"vcpus": 1}}, confirmation="hurt"),
         advised("backup.drill", "vm backup drill hurt --store nas", {}),
     ]
     wait_until(lambda: client.vm_backups("hurt", store="nas")[0].drill, "the drill has a result")

@@ -47,7 +47,7 @@ def backups(cluster: WebCluster, directory: Path) -> Rounds:
         for name in ("save", "copy", "discard", "replace")
     }
     client.backup_vm("discard", store="nas")
-    client.update_vm(VmSpec(name="replace", description="after the backup"))
+    client.update_vm(VmSpec(name="replace", vcpus=3))
 
     def case(kind: str, vm: str, item: str, fields: dict[str, Any], expected: Any) -> Case:
         menu = f"Actions for the backup {ids[vm]}"
@@ -57,7 +57,7 @@ def backups(cluster: WebCluster, directory: Path) -> Rounds:
         "new_name": "restored",
         "node": "n2",
         "pool": "spare",
-        "drop_labels": True,
+        "labels_from_backup": True,
         "power": True,
     }
     copied = {"vm/restored": {"node": "n2", "state": "running", "labels": {}, "pool": "spare"}}
@@ -67,7 +67,7 @@ def backups(cluster: WebCluster, directory: Path) -> Rounds:
     yield [
         Case("backup.create", "/vms/save/backups", ["Back up now"], {"full": True}, saved),
         case("backup.restore", "copy", "Restore", copy, copied),
-        case("backup.restore", "replace", "Restore", replace, {"vm/replace": {"description": ""}}),
+        case("backup.restore", "replace", "Restore", replace, {"vm/replace": {"vcpus": 1}}),
         case(
             "backup.restore-disk",
             "copy",

@@ -64,7 +64,6 @@ class Backup:
 
     vm: str
     disks: Disks
-    is_replicated: bool
     was_restored: bool = False
 
 

@@ -16,7 +16,6 @@ from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster
 from tests.system.lab.sequences.model import (
     RBD_POOL,
     ROOT,
-    SHARED_POOLS,
     VMS_MAX,
     Backup,
     Disks,
@@ -57,7 +56,7 @@ class Clone(Step):
         has_files, has_images = vm.pools != {RBD_POOL}, RBD_POOL in {*vm.pools, self.pool}
         if self.snapshot and has_files and has_images:
             return "cannot be cloned together"
-        return REPLICA_OF_SHARED_DISK if vm.is_replicated and self.pool in SHARED_POOLS else ""
+        return ""
 
     def run(self, cluster: Cluster, model: Model) -> None:
         cluster.client.clone_vm(
@@ -71,8 +70,7 @@ class Clone(Step):
         cluster.learn_volume_names(self.name, self._disks(model))
 
     def apply(self, model: Model) -> None:
-        is_replicated = model.vms[self.vm].is_replicated
-        model.vms[self.name] = Vm(self._disks(model), Power.STOPPED, is_replicated)
+        model.vms[self.name] = Vm(self._disks(model), Power.STOPPED, is_replicated=False)
 
     def _disks(self, model: Model) -> Disks:
         vm = model.vms[self.vm]
@@ -104,7 +102,7 @@ class BackUp(Step):
 
     def apply(self, model: Model) -> None:
         vm = model.vms[self.vm]
-        model.backups[self.name] = Backup(self.vm, dict(vm.disks), vm.is_replicated)
+        model.backups[self.name] = Backup(self.vm, dict(vm.disks))
 
 
 @dataclass(frozen=True)
@@ -133,9 +131,7 @@ class Restore(Step):
         backup = model.backups[self.backup]
         backup.was_restored = True
         disks = copied_disks(backup.disks, self.vm, self.pool)
-        model.vms[self.vm] = Vm(
-            disks, Power.STOPPED, backup.is_replicated and self.pool not in SHARED_POOLS
-        )
+        model.vms[self.vm] = Vm(disks, Power.STOPPED, is_replicated=False)
 
 
 @dataclass(frozen=True)
@@ -168,7 +164,7 @@ class RestoreInPlace(Step):
             label: replace(disk, pool=self.pool or vm.disks[label].pool)
             for label, disk in backup.disks.items()
         }
-        vm.is_replicated = backup.is_replicated and not vm.has_shared_disk
+        vm.is_replicated = vm.is_replicated and not vm.has_shared_disk
 
 
 @dataclass(frozen=True)
