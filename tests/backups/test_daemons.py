@@ -82,7 +82,7 @@ async def test_backup_continues_after_its_vm_migrates(
         stuck.free.set()
         backup = await backup_task
         assert (backup.node, backup.incremental, backup.read_bytes) == ("node2", True, BLOCK)
-        copy = await client.restore_vm("web1", store="nas", new_name="copy")
+        copy = await client.restore_vm("web1", store="nas", new_name="copy", node="node2")
         await client.wait_vm("copy", [WaitCondition.DEFINED])
         restored = content.DiskContent(target_disk.parent.with_name(copy.uuid) / target_disk.name)
         assert restored.blocks() == content.DiskContent(target_disk).blocks()

@@ -307,8 +307,8 @@ async def restore(
         bool,
         typer.Option(
             "--replace",
-            help="Restore over the existing VM, which must be stopped. The VM keeps its labels, "
-            "replicas and other policy.",
+            help="Restore over the existing VM, which must be stopped. Its current disks are "
+            "deleted after seven days. The VM keeps its labels, replicas and other policy.",
         ),
     ] = False,
     host_is_off: Annotated[
@@ -391,7 +391,15 @@ async def restore(
         ),
     ] = False,
     store: Store = "",
-    node: Node = "",
+    node: Annotated[
+        str,
+        typer.Option(
+            "--node",
+            metavar="NODE",
+            help="Node that reads the store and gets the VM. Default: the node of a replaced VM, "
+            "or else chosen as for a new VM.",
+        ),
+    ] = "",
     pool: Annotated[
         str,
         typer.Option(

@@ -43,7 +43,7 @@ async def place_restore(ctx: CallContext, default_node: str) -> str:
     """
     node_ctx, request = ctx.node_ctx, ctx.call.request
     assert isinstance(request, r.RestoreVmRequest)
-    for operation in node_ctx.state.backup_operations.values():
+    for operation in node_ctx.state.backup_operations.values() if ctx.call.request_id else ():
         if operation.request_id == ctx.call.request_id and operation.node in node_ctx.state.nodes:
             return operation.node  # A retry must join the restore that is running.
     try:

@@ -128,7 +128,7 @@ async def test_disk_that_reaches_its_pool_after_the_scan_can_be_deleted(
     await (restore := RaftRestore(cluster)).save()
     with monkeypatch.context() as patch:
         is_described = stall(patch, "vm.steps.install_restored_files")
-        await cluster.client.restore_vm("db", new_name="copy", pool="shared")
+        await cluster.client.restore_vm("db", new_name="copy", pool="shared", node="node1")
         await is_described.wait()
         await cluster.run("vm update db --add-label log=longer")
         descriptions = cluster["node1"].context.guest_ports().descriptions

@@ -35,7 +35,7 @@ async def check_keeps_current_settings(node: InProcessNode, warning: str = "") -
     before = node.vm("web1").spec
     last = await backups.restore(node, replace=True)
     assert node.vm("web1").spec == before
-    assert [warning in text for text in last.warnings] == ([True] if warning else [])
+    assert any(warning in text for text in last.warnings) if warning else not last.warnings
 
 
 async def test_restore_in_place_after_a_group_was_deleted(node: InProcessNode) -> None:

@@ -168,7 +168,8 @@ class VmUnderTest:
         stopped_ms = int(time.time() * 1000)
         assert self.client.backup_vm(self.name).incremental, "an orderly stop ended the chain"
         restored = f"{self.name}-restored"
-        self.client.restore_vm(self.name, new_name=restored, power=Power.STOPPED)
+        node = self.client.vm(self.name).node
+        self.client.restore_vm(self.name, new_name=restored, node=node, power=Power.STOPPED)
         self.client.wait_vm(restored, [WaitCondition.DEFINED], timeout_seconds=SECONDS)
         self.until(lambda: self._is_replica_current(stopped_ms), "the replica has the last changes")
         with TemporaryDirectory(dir="/var/tmp") as name:

@@ -68,7 +68,7 @@ def back_up_and_fail_over(cluster: HaCluster, ceph: Ceph, guest: Guest) -> None:
     assert [client.backup_vm(guest.name).incremental for _ in range(2)] == [False, True]
     counter = cluster.lines(guest)[0].counter
     vm = client.restore_vm(guest.name, new_name="restored", power=Power.RUNNING)
-    restored = Guest(vm.spec.name, vm.uuid, vm.node, has_ha=True)
+    restored = Guest(vm.spec.name, vm.uuid, vm.node, has_ha=False)
     cluster.wait_counting([restored])
     assert cluster.lines(restored)[0].counter > counter
     delete(cluster, restored)

@@ -18,7 +18,8 @@ options:
   node:
     description:
       - The node that opens the store, if the nodes do not share the store's directory. The default
-        is the VM's node, or the node that receives the request.
+        is the VM's node, or the node that receives the request. A restore that creates a VM places
+        it like a new VM.
       - A backup is always taken by the node that hosts the VM.
     type: str
 """
