@@ -76,7 +76,14 @@ from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmR
 from blixard.model.replicated.secret import ceph_key_of
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.state_check import CheckState
-from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
+from blixard.model.schedule import (
+    BackupScheduleSpec,
+    BeginRun,
+    DropSchedule,
+    EndRun,
+    PutSchedule,
+    Retention,
+)
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import (
     AdvanceReplicas,
@@ -650,7 +657,10 @@ async def schedules(node: InProcessNode) -> None:
             *[EndRun(schedule=name, uuid=uuid, number=1, message="no room")] * 2,
             BeginRun(schedule=name, uuid=uuid, number=2, expect_revision=1),
             EndRun(schedule=name, uuid=uuid, number=2, backup="20270131-020000-5f3a9c01"),
-            PutSchedule(spec=replace(spec, name=name, paused=True), expect_revision=1),
+            PutSchedule(
+                spec=replace(spec, name=name, paused=True, keep=Retention(yearly=2)),
+                expect_revision=1,
+            ),
         ):
             await node.propose(body)
     await node.propose(DropSchedule(name="dropped", expect_revision=2))

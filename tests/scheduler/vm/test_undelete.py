@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError
 from blixard.model.ha import HaMode
 from blixard.model.network import NetworkRecord, NetworkSpec
 from blixard.model.pool import DiskLocation
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.deleted_vms import DeletedVmRecord
 from blixard.model.standby import Protect
 from blixard.model.vm import NicSpec
@@ -25,6 +27,19 @@ def is_attached_again(*records: object, **vm_fields: Any) -> bool:
     body, warnings = plan_undelete(state, deleted, new_name="", without_nics=False)
     assert any("volume data" in warning for warning in warnings) == (not body.disks)
     return bool(body.disks)
+
+
+def test_a_new_name_drops_the_labels_only_when_all_nodes_can_apply_that() -> None:
+    record = vm("web")
+    deleted = DeletedVmRecord(replace(record, spec=replace(record.spec, labels={"set": "web"})))
+    state = replace(state_with(deleted), level=FEATURE_LEVEL)
+    body, _ = plan_undelete(state, deleted, new_name="old", without_nics=False)
+    assert body.spec and not body.spec.labels
+
+    state = replace(state, level=FEATURE_LEVEL - 1)
+    assert not plan_undelete(state, deleted, new_name="", without_nics=False)[0].spec
+    with pytest.raises(BlixardError, match="finish the upgrade"):
+        plan_undelete(state, deleted, new_name="old", without_nics=False)
 
 
 def test_volume_of_another_tenant_is_not_attached() -> None:
