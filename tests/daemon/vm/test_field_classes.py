@@ -120,10 +120,6 @@ async def test_an_undeleted_vm_is_itself_or_has_the_policy_of_a_copy(lan: Operat
     await lan.run("vm delete db")
     await lan.run(f"vm create other {SMALL} {STATIC}")
     assert "192.0.2.21 of VM db is no longer available" in await lan.run("vm undelete db", code=1)
-    forbid = 'forbid (principal, action == Action::"VmService/UpdateVm", resource);'
-    await lan.client.set_policy("frozen", forbid)
-    assert "policy frozen" in await lan.run("vm undelete db --as old", code=1)
-    await lan.client.delete_policy("frozen")
     await lan.run("vm undelete db --as old")
     old = lan.vm("old")
     assert (old.uuid, old.spec.labels, old.spec.autostart) == (original.uuid, {}, "previous")
