@@ -99,6 +99,7 @@
           blixard.core.blixard_vm:
             name: "{{ restored_name }}"
             state: stopped
+            stop_timeout: 60 # A damaged guest may not shut down, and its disks are replaced anyway.
 
     - name: Restore the backup
       blixard.core.blixard_backup:

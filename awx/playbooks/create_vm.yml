@@ -49,6 +49,15 @@
           Leave the network empty, and edit the interfaces in the web UI or with blixard_vm.
       when: sets_network and current_networks | length > 1
 
+    # The cluster refuses a gateway outside the address's subnet, but a single address has no subnet.
+    - name: Refuse to guess the gateway of a single address
+      ansible.builtin.fail:
+        msg: The address {{ address }} has no subnet, so give its gateway too. Nothing was changed.
+      when:
+        - address is search('/128$' if ':' in address else '/32$')
+        - address not in static_addresses and gateway | length == 0
+        - gateways | select('search', same_version) | list | length > 0
+
     # The API never returns user-data, so the keys cannot be merged into it.
     - name: Protect the user-data of an existing VM
       when: ssh_keys | length > 0 and existing.vms | selectattr('user_data_sha256') | length > 0

@@ -69,7 +69,7 @@ awx_surveys:
     - variable: vm_gateway
       question_name: Gateway
       question_description: >-
-        The default gateway for the static address. If empty, an existing VM keeps its gateway.
+        The default gateway for the static address. If empty, an existing VM keeps its gateway within the same subnet.
       type: text
       required: false
       default: ""

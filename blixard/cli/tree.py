@@ -49,7 +49,7 @@ _ALIASES: Mapping[str, tuple[str, ...]] = {
     "node drain": ("evacuate",),
     "cluster balance": ("rebalance",),
 }
-_ATTACH = "vm update NAME --volume VOLUME"
+_ATTACH = "vm update NAME --add-volume VOLUME"
 _SUGGESTIONS: Mapping[str, tuple[str, ...]] = {
     "vm restore": ("vm backup restore", "vm snapshot revert", "vm undelete"),
     "vm move": ("vm migrate",),
@@ -65,7 +65,7 @@ _SUGGESTIONS: Mapping[str, tuple[str, ...]] = {
     "cluster add": ("cluster token create", "cluster join"),
     "cluster restore": ("cluster recovery plan",),
     "volume attach": (_ATTACH,),
-    "volume detach": ("vm update NAME --no-volumes", _ATTACH),
+    "volume detach": ("vm update NAME --remove-volume VOLUME",),
     "volume migrate": ("volume move",),
 }
 """The commands that users look for under another name, which no similar spelling would reveal."""
@@ -226,7 +226,7 @@ _VOLUME = _group(
     "volume",
     """Manage data disks that exist independently of VMs.
 
-    Attach a volume with 'blixard vm update NAME --volume VOLUME'.
+    Attach a volume with 'blixard vm update NAME --add-volume VOLUME'.
     """,
     *_commands("vm.volume", "create list show resize move update delete"),
 )

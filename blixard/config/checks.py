@@ -33,6 +33,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             f"the host name yields {format_value(settings.node.name)}, which is not a valid node "
             f"name ({FORMATS['name'].expected}): set node.name",
         )
+    for table in ("images", "notifications"):
+        yield from _unpaired(table, getattr(settings, table), "proxy_user", "proxy_password_file")
     grpc, http = settings.transport.grpc, settings.transport.http
     listeners = {
         "cluster.bind_address": settings.cluster.bind_address,

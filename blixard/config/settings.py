@@ -387,6 +387,10 @@ class Images(msgspec.Struct, frozen=True, kw_only=True):
             form="proxy?",
         ),
     ] = ""
+    proxy_user: Annotated[str, _meta("User at the proxy. Empty: no authentication.")] = ""
+    proxy_password_file: Annotated[
+        str, _meta("File that contains the proxy user's password.", form="path?")
+    ] = ""
     fetch_concurrency: Annotated[
         int,
         _meta(
@@ -561,7 +565,8 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     stop_timeout_seconds: Annotated[
         int,
         _meta(
-            "Time that a guest has to shut down before it is powered off.",
+            "Time that a guest has to shut down. A stop or restart then fails, while a drain or a "
+            "deletion powers the guest off.",
             unit="seconds",
             ge=1,
             le=86400,
@@ -920,6 +925,22 @@ class Oidc(msgspec.Struct, frozen=True, kw_only=True):
     ] = ()
 
 
+class Notifications(msgspec.Struct, frozen=True, kw_only=True):
+    """How this node reaches the servers of notification targets."""
+
+    proxy: Annotated[
+        str, _meta("HTTP proxy for webhooks. Empty: connect directly.", form="proxy?")
+    ] = ""
+    proxy_user: Annotated[str, _meta("User at the proxy. Empty: no authentication.")] = ""
+    proxy_password_file: Annotated[
+        str, _meta("File that contains the proxy user's password.", form="path?")
+    ] = ""
+    direct_hosts: Annotated[
+        tuple[str, ...],
+        _meta("Hosts of webhooks to reach without the proxy, as they are written in the URLs."),
+    ] = ()
+
+
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """Rate limits per caller on this node. Callers on Unix sockets are not limited."""
 
@@ -962,6 +983,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     ui: Ui = Ui()
     oidc: Oidc = Oidc()
     audit: Audit = Audit()
+    notifications: Notifications = Notifications()
     limits: Limits = Limits()
 
 

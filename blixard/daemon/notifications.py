@@ -8,13 +8,21 @@ from importlib import import_module
 
 from blixard.aiokit.supervision import spawn_restarting
 from blixard.aiokit.tasks import cancel_and_wait
+from blixard.config.settings import Settings
 from blixard.consensus.raft.membership import Membership
 from blixard.daemon.node import Node
 from blixard.model.problem import Problem
 from blixard.model.replicated.notifications import Notifications
 from blixard.observability.notification_metrics import NotificationMetrics
 from blixard.reconcile.notifications.ports import NotificationPorts
+from blixard.security.http_proxy import HttpProxy
 from blixard.security.secretbox import SecretBox
+
+
+def webhook_proxy(settings: Settings) -> HttpProxy:
+    """Return the proxy through which this node posts to webhooks."""
+    given = settings.notifications
+    return HttpProxy(given.proxy, given.proxy_user, given.proxy_password_file, given.direct_hosts)
 
 
 class NotificationLoops:
@@ -39,6 +47,7 @@ class NotificationLoops:
             secrets=secrets,
             find_problems=find_problems,
             on_attempt=node.metrics.notifications.count_attempt,
+            webhook_proxy=webhook_proxy(node.settings),
         )
 
     def start(self) -> None:

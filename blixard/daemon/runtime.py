@@ -31,7 +31,11 @@ from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.host_monitor import HostMonitor
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
-from blixard.daemon.notifications import NotificationLoops, update_notification_gauges
+from blixard.daemon.notifications import (
+    NotificationLoops,
+    update_notification_gauges,
+    webhook_proxy,
+)
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
     update_balancing_gauges,
@@ -189,6 +193,7 @@ class NodeRuntime:
             backups=backups,
             usage=UsageRecorder(usage_ports, on_failure=on_failure),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
+            webhook_proxy=webhook_proxy(settings),
             host_observations=self._host_monitor.observations,
             report_age_ms=self._report_age_ms,
             power_progress=ProgressExchange(peers.call_peer),

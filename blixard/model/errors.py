@@ -57,6 +57,7 @@ class Reason(StrEnum):
     VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
     EXEC_INTERRUPTED = "exec_interrupted"  # like VM_MIGRATED, but the program may still run
     VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
+    SHUTDOWN_TIMED_OUT = "shutdown_timed_out"  # the guest has not shut down, and keeps running
     CHANGE_FAILED = "change_failed"  # the change is saved, but the node has failed to apply it
     CLOUD_INIT_FAILED = "cloud_init_failed"  # cloud-init has finished with errors in the guest
     DEVICE_NOT_RELEASED = "device_not_released"  # the guest still holds a removed device
@@ -80,6 +81,7 @@ class Reason(StrEnum):
     FENCING_REQUIRED = "fencing_required"  # the caller must confirm that the host is off
     HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
     HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters
+    HA_NEEDS_ROOM = "ha_needs_room"  # no other node has the capacity for the VM's failover
     HA_NEEDS_FENCING = "ha_needs_fencing"  # the node has no watchdog, and no BMC may power it off
     # The VM may fail over automatically, so its guest may run only while its node has a valid lease
     # and a running self-fencing service. One of the two is missing.

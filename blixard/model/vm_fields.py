@@ -755,7 +755,8 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.CHOICE,
         help=(
             "What happens when the guest crashes: stop, or restart on the same node with a "
-            "growing delay."
+            "growing delay. Turning high availability on selects restart, unless this setting is "
+            "given too."
         ),
         example="restart",
         change=Change.LIVE,

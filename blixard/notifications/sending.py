@@ -14,13 +14,16 @@ from blixard.notifications.formats import webhook_request
 from blixard.notifications.mail import send_mail
 from blixard.notifications.message import Message
 from blixard.notifications.webhook import post_webhook
+from blixard.security.http_proxy import NO_PROXY, HttpProxy
 from blixard.security.secretbox import SecretBox
 from blixard.security.tls import foreign_server_context
 
 TIMEOUT_SECONDS = 30.0
 
 
-async def send(target: TargetRecord, message: Message, secret_box: SecretBox) -> str:
+async def send(
+    target: TargetRecord, message: Message, secret_box: SecretBox, proxy: HttpProxy = NO_PROXY
+) -> str:
     """Send a message. Return '', or an error text if only some recipients get the message.
 
     :raises DeliveryError: if the message was not delivered.
@@ -35,7 +38,7 @@ async def send(target: TargetRecord, message: Message, secret_box: SecretBox) ->
             if spec.type is TargetType.MAIL:
                 return await send_mail(spec, secrets.password, message, tls)
             request = webhook_request(spec.webhook_format, message, routing_key=secrets.password)
-            await post_webhook(secrets, request, tls)
+            await post_webhook(secrets, request, tls, proxy)
             return ""
     except DeliveryError:
         raise

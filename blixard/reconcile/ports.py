@@ -44,6 +44,7 @@ class ReconcilePorts:
     `read_index` returns once the local state includes everything committed before the call.
     `user_data(record)` decrypts a VM's user-data, or raises FAILED_PRECONDITION. `files` has a VM's
     paths in the data directory, and `pools.paths` has the paths of disks in any pool.
+    `stop_timeout_seconds` is how long a guest may take to shut down if the request does not say.
 
     `slots` is a semaphore that a task acquires in order to create, start or remove something. The
     task must not wait for other tasks while it holds a slot. `held_back` has the message of each VM
@@ -71,6 +72,7 @@ class ReconcilePorts:
     permits: PermitFiles
     replicas: ReplicaStore
     gate: DeletionGate
+    stop_timeout_seconds: int = 60
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))
     held_back: dict[str, str] = field(default_factory=dict)
     status_notes: dict[str, str] = field(default_factory=dict)

@@ -14,8 +14,9 @@ from blixard.model.restore_pause import is_legacy_unexamined
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
-from blixard.state.replay_levels import PLACEMENT_LEVEL, REPORT_CAUSES_LEVEL
+from blixard.state.replay_levels import PLACEMENT_LEVEL, RELEASE_0_20_LEVEL, REPORT_CAUSES_LEVEL
 from blixard.state.tables import vms as vm_table
+from blixard.state.vm.crashes import with_restarts_for_ha
 
 
 def node_level(state: ClusterState, name: str) -> int:
@@ -76,4 +77,6 @@ def with_level(state: ClusterState, level: int) -> ClusterState:
         for vm in sorted(state.vms.values(), key=lambda vm: vm.uuid):
             if is_legacy_unexamined(vm.report.message, vm.node):
                 state = vm_table.put(state, replace(vm, unexamined=True))
+    if state.level < RELEASE_0_20_LEVEL <= level:
+        state = with_restarts_for_ha(state)
     return replace(state, level=max(state.level, level))

@@ -7,6 +7,7 @@
       blixard.core.blixard_vm:
         name: web1
         state: stopped
+        stop_timeout: 60
 
     - name: Delete both VMs
       blixard.core.blixard_vm:

@@ -72,7 +72,8 @@ def command(
     :param path: the command's words, such as ``vm list``. `blixard.cli.tree` must list it too.
     :param prompt: a confirmation question, in which ``{name}`` stands for the argument `name`. The
         command then accepts --yes. A dry run skips the question.
-    :param prompt_if: the name of a boolean argument. The question is skipped if it is false.
+    :param prompt_if: the name of an argument, or of a key that `resolve_arguments` adds. The
+        question is skipped if its value is false.
     :param validate: checks the arguments before the question.
     :param resolve_arguments: queries the cluster for omitted arguments that the question must show,
         such as the ID of the newest backup. A key that it adds is available only to the question.
@@ -137,7 +138,8 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
             resolved = dict(arguments)
             if definition.resolve_arguments is not None:
                 run_command(settings, definition.resolve_arguments, {"arguments": resolved})
-            confirm(_format_prompt(definition.prompt, resolved), yes=False)
+            is_needless = not resolved.get(definition.prompt_if, True)
+            confirm(_format_prompt(definition.prompt, resolved), yes=is_needless)
             arguments = {name: resolved[name] for name in arguments}
     for warning in pairs.warnings(given):
         sys.stderr.write(f"blixard: warning: {warning}\n")

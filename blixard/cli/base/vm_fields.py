@@ -18,6 +18,7 @@ from blixard.cli.base.values import (
     size_mib,
     text_file,
 )
+from blixard.model.ha import HaMode
 from blixard.model.hardware import DiskBus, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.syntax.parse import name_list
@@ -69,12 +70,13 @@ _OTHER_FLAGS = {
     Group.IDENTITY: "--name --label --labels --add-label --remove-label --no-labels --tenant "
     "--backups-from --if-tenant",
     Group.CPU_AND_MEMORY: "--platform",
-    Group.STORAGE: "--volume --no-volumes --snapshot",
+    Group.STORAGE: "--volume --add-volume --remove-volume --no-volumes --snapshot",
     Group.NETWORK: "--nic --no-nics --no-network-config --network",
     Group.FIRST_BOOT: "--user --ssh-key --password --packages",
     Group.PLACEMENT: "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",
     Group.REPLICATION: "--copies --copy-every --data-lost",
+    Group.HA: "--allow-unprotected",
     Group.START: "--start",
 }
 OPTION_GROUPS = {
@@ -257,8 +259,10 @@ def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, .
     """Return the fields in `mask` that the user explicitly set to their default value.
 
     The daemon cannot tell such a field from an omitted one, so it would replace the value with the
-    preset for the guest OS. To prevent that, the request that creates the VM lists these fields.
+    preset for the guest OS or for high availability. To prevent that, the request that creates the
+    VM lists these fields.
     """
-    if spec.image and spec.os is GuestOs.OTHER and not spec.secure_boot:
+    has_preset = spec.os is not GuestOs.OTHER or spec.secure_boot or spec.ha is HaMode.RESTART
+    if spec.image and not has_preset:
         return ()
     return tuple(name for name in mask if getattr(spec, name) == BY_NAME[name].empty)

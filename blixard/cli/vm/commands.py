@@ -28,7 +28,7 @@ from blixard.cli.guest.console import Follow, Tail, write_log
 from blixard.cli.images.catalog import pull_with_progress
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.records import vm_line
-from blixard.cli.vm import cloud_init
+from blixard.cli.vm import attachments, cloud_init
 from blixard.cli.vm.dry_run import show_placement
 from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
@@ -43,6 +43,13 @@ from blixard.model.vm import DesiredState, NicSpec, Vm, WaitCondition
 FIRST_BOOT_NOTE = "cloud-init reads user-data only at the first boot"
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the VM.")]
+AllowUnprotected = Annotated[
+    bool,
+    typer.Option(
+        "--allow-unprotected",
+        help="Turn high availability on even if no other node has room for the VM's failover.",
+    ),
+]
 
 
 @command("vm create", option_groups=vm_fields.OPTION_GROUPS, extra_options=vm_fields.CREATE_OPTIONS)
@@ -65,6 +72,7 @@ async def create(
     node_label: vm_fields.NodeLabels = None,
     copies: replication_views.ReplicaCount = None,
     copy_every: replication_views.ReplicationInterval = None,
+    allow_unprotected: AllowUnprotected = False,
     start: Start = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
@@ -128,7 +136,15 @@ async def create(
         )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
-        await show_placement(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)
+        await show_placement(
+            session,
+            spec,
+            state=state,
+            tenant=tenant,
+            on_node=node,
+            mask=mask,
+            allow_unprotected=allow_unprotected,
+        )
         return
     power, goal = start_targets(start)
 
@@ -142,6 +158,7 @@ async def create(
                 tenant=tenant,
                 on_node=node,
                 given=given,
+                allow_unprotected=allow_unprotected,
             )
             created = await after_volume_moves(call, wait_timeout)
             return await wait_for_vm(session, created, goal, wait, wait_timeout)
@@ -156,7 +173,14 @@ async def create(
     session.show_result(vm, vm_line(vm))
 
 
-@command("vm update", option_groups=vm_fields.OPTION_GROUPS, extra_options=vm_fields.UPDATE_OPTIONS)
+@command(
+    "vm update",
+    prompt=attachments.DETACH_PROMPT,
+    prompt_if="detached",
+    resolve_arguments=attachments.resolve_detached,
+    option_groups=vm_fields.OPTION_GROUPS,
+    extra_options=vm_fields.UPDATE_OPTIONS,
+)
 async def update(
     session: Session,
     /,
@@ -183,6 +207,8 @@ async def update(
         ),
     ] = False,
     volume: vm_fields.Volumes = None,
+    add_volume: attachments.AddVolumes = None,
+    remove_volume: attachments.RemoveVolumes = None,
     no_volumes: Annotated[
         bool, typer.Option("--no-volumes", help="Detach all volumes. The volumes are not deleted.")
     ] = False,
@@ -193,6 +219,7 @@ async def update(
     node_label: vm_fields.NodeLabels = None,
     copies: replication_views.ReplicaCount = None,
     copy_every: replication_views.ReplicationInterval = None,
+    allow_unprotected: AllowUnprotected = False,
     data_lost: Annotated[
         bool,
         typer.Option(
@@ -245,9 +272,9 @@ async def update(
     """Change a VM's settings.
 
     Settings that you do not give are unchanged. --label, --nic and --volume each replace the
-    complete list, so a volume that you omit is detached. The command waits until the VM's node has
-    applied the change, and reports what is still pending, such as a restart. Repeat the command to
-    retry a change that has failed.
+    complete list. If that detaches a volume, the command asks first. It waits until the VM's node
+    has applied the change, and reports what is still pending, such as a restart. Repeat the command
+    to retry a change that has failed.
 
     --ssh-key, --user, --password, --packages and --user-data together replace all of the VM's
     user-data, which a rebuild installs.
@@ -255,7 +282,7 @@ async def update(
     Examples:
         blixard vm update web1 --vcpus 4 --memory 8GiB
         blixard vm update db1 --add-label owner=dba --remove-label trial
-        blixard vm update web1 --volume data --volume log,size=1GiB
+        blixard vm update web1 --add-volume log,size=1GiB
         blixard vm update db1 --copies 1 --copy-every 5m
         blixard vm update db1 --disk-rate-limit 100MiB --network-rate-limit 1gbit
     """
@@ -264,6 +291,12 @@ async def update(
         raise typer.BadParameter("cannot be combined with --label", param_hint="--no-labels")
     if no_volumes and volume:
         raise typer.BadParameter("cannot be combined with --volume", param_hint="--no-volumes")
+    edits_volumes = bool(add_volume or remove_volume)
+    if edits_volumes and (volume or no_volumes):
+        raise typer.BadParameter(
+            "cannot be combined with --volume or --no-volumes",
+            param_hint="--add-volume, --remove-volume",
+        )
     place_options = (apart, together, prefer_apart, prefer_together, node_label)
     if anywhere and any(place_options):
         raise typer.BadParameter(
@@ -275,7 +308,7 @@ async def update(
         labels=labels,
         nics=_requested_nics(nic, no_nics),
         network_config="" if no_network_config else None,
-        disks=disks(volume) if volume or no_volumes else None,
+        disks=disks(volume) if volume or no_volumes or edits_volumes else None,
         user_data=cloud_init.build_user_data(name, user_data, ssh_key, password, packages, user),
         placement=PlacementSpec() if anywhere else vm_fields.placement(*place_options),
         protect=replication_views.replication_settings(copies, copy_every),
@@ -296,6 +329,8 @@ async def update(
         copies, copy_every, before.spec.protect
     ):
         spec = replace(spec, protect=replication)
+    if edits_volumes:
+        spec = replace(spec, disks=attachments.edited(before, add_volume, remove_volume))
     call = partial(
         session.client.update_vm,
         spec,
@@ -305,6 +340,9 @@ async def update(
         platform=platform,
         home=home,
         data_lost=data_lost,
+        allow_unprotected=allow_unprotected,
+        # An outdated list would detach a volume that somebody has attached meanwhile.
+        expect_revision=before.revision if edits_volumes else 0,
         add_labels=mapping(add_label, "--add-label"),
         remove_labels=remove_label or (),
     )

@@ -17,13 +17,20 @@ async def show_placement(
     tenant: str,
     on_node: str,
     mask: tuple[str, ...],
+    allow_unprotected: bool,
 ) -> None:
     """Print the node that a new VM would be placed on.
 
     :raises BlixardError: if the VM cannot be created.
     """
     reply = await session.client.apply_vm(
-        spec, state=state, update_mask=mask, dry_run=True, tenant=tenant, on_node=on_node
+        spec,
+        state=state,
+        update_mask=mask,
+        dry_run=True,
+        tenant=tenant,
+        on_node=on_node,
+        allow_unprotected=allow_unprotected,
     )
     if reply.vm is not None:
         raise BlixardError(Code.ALREADY_EXISTS, f"VM {spec.name} already exists", field="spec.name")

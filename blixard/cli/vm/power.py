@@ -39,8 +39,8 @@ Grace = Annotated[
         "--grace",
         parser=seconds,
         metavar="TIME",
-        help="Time for the guest to shut down before it is powered off. Default: the node's "
-        "vm.stop_timeout_seconds.",
+        help="Power the guest off if it has not shut down after this time. Without this option, "
+        "the command fails after the node's vm.stop_timeout_seconds.",
     ),
 ]
 WithoutQuorum = Annotated[
@@ -97,7 +97,7 @@ async def stop(
 ) -> None:
     """Shut down VMs gracefully.
 
-    A guest that has not shut down within the grace period is powered off.
+    A guest that does not shut down is powered off only with --force or --grace.
 
     Examples:
         blixard vm stop web1 web2

@@ -45,16 +45,24 @@ class VmCalls(Calls):
         tenant: str = "",
         on_node: str = "",
         given: Sequence[str] = (),
+        allow_unprotected: bool = False,
     ) -> Vm:
         """Create a VM.
 
         If `power` is None, the daemon decides whether the VM starts. `on_node` places the VM on
         that node, which fetches the image if needed. That node becomes the VM's home node, to which
         `return_vms` migrates the VM back. The daemon fills empty fields of `spec` with presets for
-        the guest OS (`spec.os`), except for the fields that `given` names.
+        the guest OS (`spec.os`) and for `spec.ha`, except for the fields that `given` names.
+
+        :param allow_unprotected: turn high availability on even without room for a failover.
         """
         request = r.CreateVmRequest(
-            spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
+            spec=spec,
+            power=power,
+            tenant=tenant,
+            on_node=on_node,
+            given=tuple(given),
+            allow_unprotected=allow_unprotected,
         )
         return vm_of(await self._unary(request, r.VmReply))
 
@@ -71,6 +79,7 @@ class VmCalls(Calls):
         data_lost: bool = False,
         add_labels: Mapping[str, str] | None = None,
         remove_labels: Sequence[str] = (),
+        allow_unprotected: bool = False,
     ) -> Vm:
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
@@ -83,6 +92,7 @@ class VmCalls(Calls):
         :param add_labels: labels to set, without changing the VM's other labels.
         :param remove_labels: the keys of labels to remove.
         :param backups_from: the former tenant whose backups and old disks follow the VM.
+        :param allow_unprotected: turn high availability on even without room for a failover.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -95,6 +105,7 @@ class VmCalls(Calls):
             data_lost=data_lost,
             add_labels=dict(add_labels or {}),
             remove_labels=tuple(remove_labels),
+            allow_unprotected=allow_unprotected,
         )
         return vm_of(await self._unary(request, r.VmReply))
 
@@ -119,6 +130,7 @@ class VmCalls(Calls):
         add_labels: Mapping[str, str] | None = None,
         remove_labels: Sequence[str] = (),
         selector: Mapping[str, str] | None = None,
+        allow_unprotected: bool = False,
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -133,6 +145,7 @@ class VmCalls(Calls):
         :param remove_labels: the keys of labels to remove.
         :param backups_from: the former tenant whose backups and old disks follow the VM.
         :param selector: fail if the VM exists and has one of these labels with another value.
+        :param allow_unprotected: turn high availability on even without room for a failover.
         """
         request = r.ApplyVmRequest(
             spec=spec,
@@ -153,6 +166,7 @@ class VmCalls(Calls):
             add_labels=dict(add_labels or {}),
             remove_labels=tuple(remove_labels),
             selector=dict(selector or {}),
+            allow_unprotected=allow_unprotected,
         )
         time_limit = self._timeout + stop_timeout_seconds
         return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)
@@ -175,7 +189,7 @@ class VmCalls(Calls):
         return vm_of(await self._unary(r.StartVmAloneRequest(name=name), r.VmReply))
 
     async def stop_vm(self, name: str, *, force: bool = False, timeout_seconds: int = 0) -> Vm:
-        """Request a graceful shutdown of a VM, or power it off with `force`."""
+        """Request a graceful shutdown of a VM. Only `force` or a timeout powers it off."""
         request = r.StopVmRequest(name=name, force=force, timeout_seconds=timeout_seconds)
         return vm_of(
             await self._unary(request, r.VmReply, timeout_seconds=self._timeout + timeout_seconds)

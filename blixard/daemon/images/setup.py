@@ -14,6 +14,7 @@ from blixard.images.remote.ssh import SftpCredentials
 from blixard.images.scrub import ImageScrubber
 from blixard.images.store import ImageStore
 from blixard.observability.metrics import Metrics
+from blixard.security.http_proxy import HttpProxy
 from blixard.security.sandbox import image_sandbox
 
 MIB = 1024**2
@@ -37,7 +38,7 @@ def make_fetcher(settings: Settings, store: ImageStore) -> Downloader:
     return Downloader(
         store,
         allowed=parse_networks(images.allow_addresses),
-        proxy=images.proxy,
+        proxy=HttpProxy(images.proxy, images.proxy_user, images.proxy_password_file),
         concurrency=images.fetch_concurrency,
         limits=DownloadLimits(total_seconds=images.fetch_timeout_seconds),
         sftp=SftpCredentials(

@@ -132,6 +132,7 @@ class VmLoops:
                 layout, backend, images.path, promotion_policy, pools.find_layout
             ),
             gate=gate,
+            stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             bulk=node.bulk,
             fencing=fencing,
             live_copies=self._live_copies,
@@ -172,7 +173,6 @@ class VmLoops:
                 cluster_concurrency=limits.cluster_at_once,
                 mib_per_second=limits.max_mib_per_second,
                 compression=limits.compression,
-                stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             ),
             on_failure=on_failure,
         )

@@ -25,6 +25,7 @@ from blixard.images.remote.resolving import (
 )
 from blixard.images.remote.urls import redact_url
 from blixard.model.errors import BlixardError, Code
+from blixard.security.http_proxy import NO_PROXY, HttpProxy
 from blixard.security.tls import foreign_server_context
 
 
@@ -35,7 +36,7 @@ class Connector:
     :param connect_seconds: the timeout for connecting and for the handshake.
     :param idle_seconds: the timeout for a server that sends nothing.
     :param tls: the context that verifies certificates, or True to use the system's CAs.
-    :param proxy: the URL of an HTTP proxy for public servers, or ''.
+    :param proxy: the proxy for public servers.
     """
 
     def __init__(
@@ -46,7 +47,7 @@ class Connector:
         connect_seconds: float,
         idle_seconds: float,
         tls: ssl.SSLContext | bool,
-        proxy: str = "",
+        proxy: HttpProxy = NO_PROXY,
     ) -> None:
         self._proxy = proxy
         self._allowed = allowed
@@ -72,6 +73,7 @@ class Connector:
             host does not exist or its certificate is not accepted.
         """
         addresses = await self._direct_addresses(url)
+        proxy = None if addresses else await self._proxy.url_for(url.raw_host or "")
         if self._tls is True and url.scheme == "https":
             self._tls = await asyncio.to_thread(foreign_server_context)
         pinned = _PinnedResolver(addresses) if addresses else None
@@ -92,7 +94,7 @@ class Connector:
                     url,
                     headers={"User-Agent": f"blixardd/{__version__}", **headers},
                     allow_redirects=False,
-                    proxy=None if addresses else self._proxy,
+                    proxy=proxy,
                 ) as reply,
             ):
                 yield reply
@@ -105,6 +107,8 @@ class Connector:
             ) from error
         except aiohttp.ClientHttpProxyError as error:
             message = f"the proxy (images.proxy) responded with status {error.status}"
+            if error.status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
+                message += ": check images.proxy_user and images.proxy_password_file"
             if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
                 raise DownloadInterruptedError(message) from error
             raise BlixardError(
@@ -126,7 +130,7 @@ class Connector:
         """Return the addresses to connect to, or an empty list to use the proxy."""
         host, port = url.raw_host, url.port
         assert host is not None and port is not None
-        find = addresses_bypassing_proxy if self._proxy else permitted_addresses
+        find = addresses_bypassing_proxy if self._proxy.url else permitted_addresses
         return await find(
             host,
             port,

@@ -27,6 +27,7 @@ from blixard.images.remote.ssh import SftpClient, SftpCredentials
 from blixard.images.remote.urls import have_same_origin, parse_url, redact_url, redirect_target
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.security.http_proxy import NO_PROXY, HttpProxy
 
 REDIRECTS_MAX = 5
 MIRROR_ATTEMPTS = 4
@@ -62,7 +63,7 @@ class Downloader:
         store: ImageStore,
         *,
         allowed: tuple[Network, ...] = (),
-        proxy: str = "",
+        proxy: HttpProxy = NO_PROXY,
         concurrency: int = 2,
         limits: DownloadLimits = DownloadLimits(),  # noqa: B008 - frozen
         resolve: Resolver = resolve_with_system,

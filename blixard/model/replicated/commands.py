@@ -213,6 +213,7 @@ class ReportVm(Value, frozen=True, tag="report_vm"):
     uuid: str
     report: VmReport
     unexamined: bool | UnsetType = UNSET
+    shutdown_overdue: bool | UnsetType = UNSET
 
 
 class PutImage(Value, frozen=True, tag="put_image"):

@@ -131,6 +131,10 @@ class VmRecord(Value, frozen=True):
     node reports each of the two separately, so a crash of the daemon between them does not repeat
     the restart.
 
+    A guest that has not shut down after `stop_timeout_seconds` is powered off. With 0, the node
+    abandons the request instead, and reports `shutdown_overdue` for as long as the guest may still
+    be shutting down. That field is always UNSET before level 24.
+
     `action` marks a power request that is not a plain start, such as a snapshot revert. Optional
     fields default to UNSET instead of None. UNSET fields are not encoded, so replaying the log of
     an older version yields the same bytes as that version did.
@@ -291,6 +295,7 @@ class VmRecord(Value, frozen=True):
     captures: Captures | UnsetType = UNSET
     rollback: Rollback | UnsetType = UNSET
     diverged_replicas: tuple[OldDiskRecord, ...] | UnsetType = UNSET
+    shutdown_overdue: bool | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:
@@ -394,6 +399,12 @@ class VmRecord(Value, frozen=True):
     def reboot_required(self) -> bool:
         """Whether the running guest must be restarted for a change to take effect."""
         return 0 < self.report.boot_revision < self.needs_boot_of
+
+    @property
+    def has_overdue_shutdown(self) -> bool:
+        """Whether the newest power request was abandoned because the guest did not shut down."""
+        is_on = self.report.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}
+        return self.shutdown_overdue is True and self.settled and is_on
 
     @property
     def needs_boot_of(self) -> int:

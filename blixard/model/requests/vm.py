@@ -17,7 +17,8 @@ class CreateVmRequest(Value, frozen=True):
     node. That node becomes the VM's home node, to which the VM returns after being migrated away.
 
     `given` names the fields of `spec` that the caller left empty on purpose. The defaults for
-    `spec.os` do not apply to these fields.
+    `spec.os` and `spec.ha` do not apply to these fields. `allow_unprotected` turns high
+    availability on even if no other node has room for the VM.
     """
 
     spec: VmSpec = VmSpec()
@@ -25,6 +26,7 @@ class CreateVmRequest(Value, frozen=True):
     tenant: str = ""
     on_node: str = ""
     given: tuple[str, ...] = ()
+    allow_unprotected: bool = False
 
 
 class UpdateVmRequest(Value, frozen=True):
@@ -49,6 +51,7 @@ class UpdateVmRequest(Value, frozen=True):
     add_labels: dict[str, str] = field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
     backups_from: str = ""
+    allow_unprotected: bool = False
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -86,6 +89,7 @@ class ApplyVmRequest(Value, frozen=True):
     remove_labels: tuple[str, ...] = ()
     selector: dict[str, str] = field(default_factory=dict)
     backups_from: str = ""
+    allow_unprotected: bool = False
 
 
 class ApplyVmReply(Value, frozen=True):
@@ -122,7 +126,7 @@ class StartVmAloneRequest(Value, frozen=True):
 
 
 class StopVmRequest(Value, frozen=True):
-    """`timeout_seconds` 0 uses the node's default. `force` skips the graceful shutdown."""
+    """The guest is powered off after `timeout_seconds` (0: never), or at once with `force`."""
 
     name: str = ""
     force: bool = False
@@ -138,7 +142,7 @@ class ResumeVmRequest(Value, frozen=True):
 
 
 class RestartVmRequest(Value, frozen=True):
-    """`timeout_seconds` 0 uses the node's default. `force` skips the graceful shutdown."""
+    """The guest is powered off after `timeout_seconds` (0: never), or at once with `force`."""
 
     name: str = ""
     force: bool = False

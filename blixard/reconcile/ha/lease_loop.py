@@ -232,7 +232,7 @@ class LeaseLoop:
         async for _ in self._ports.watch():
             state = self._ports.state()
             lease = state.leases.get(self._ports.node)
-            inputs = (lease, state.ha_disarmed, id(state.members))
+            inputs = (lease, state.ha_disarmed, id(state.members), self._ports.node in state.nodes)
             self._refresh_vms()
             if inputs != last:
                 self._wakeup.set()

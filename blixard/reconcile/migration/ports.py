@@ -49,9 +49,7 @@ class MigrationPorts:
     while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `compression` is the setting ``migration.compression``.
-    `stop_timeout_seconds` is how long a guest may take to shut down if it is stopped for the
-    migration and restarted on the target. `on_attempt` is called with the data path of each
-    outgoing attempt. `now_ms` returns Unix time.
+    `on_attempt` is called with the data path of each outgoing attempt. `now_ms` returns Unix time.
     """
 
     vms: ReconcilePorts
@@ -61,7 +59,6 @@ class MigrationPorts:
     permits: Permits
     concurrency: int = 2
     cluster_concurrency: int = 0
-    stop_timeout_seconds: int = 60
     mib_per_second: int = 0
     compression: Literal["auto", "always", "never"] = "auto"
     native_tls: NativeTls | None = None

@@ -282,15 +282,15 @@ class MigrationSource:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the guest of VM {self._vm.name} did not shut down within "
-                f"{self._ports.stop_timeout_seconds} s: stop the VM, by force if necessary, and "
-                "then migrate it",
+                f"{self._ports.vms.stop_timeout_seconds} s: stop the VM, by force if necessary, "
+                "and then migrate it",
             )
 
     async def _try_shut_down(self) -> bool:
         return await shut_down(
             self._ports.vms.backend,
             self._vm.uuid,
-            timeout_seconds=self._ports.stop_timeout_seconds,
+            timeout_seconds=self._ports.vms.stop_timeout_seconds,
             is_wanted=lambda: not self._abort_reason(),
             is_forced=lambda: is_forced_off(self._latest_vm()),
             wakeup=self._wakeup,

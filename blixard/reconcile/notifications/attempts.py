@@ -53,7 +53,8 @@ async def attempt_delivery(
     attempt = Attempt(0, "")
     for candidate in candidates(spec, message, failures):
         try:
-            attempt = Attempt(len(candidate.events), await send(target, candidate, ports.secrets))
+            partial_error = await send(target, candidate, ports.secrets, ports.webhook_proxy)
+            attempt = Attempt(len(candidate.events), partial_error)
         except DeliveryError as error:
             attempt = Attempt(0, str(error))
             if isinstance(error, RejectedError):

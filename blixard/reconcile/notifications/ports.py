@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from blixard.model.problem import Problem
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome
+from blixard.security.http_proxy import NO_PROXY, HttpProxy
 from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 
@@ -29,3 +30,4 @@ class NotificationPorts:
     secrets: SecretBox
     find_problems: Callable[[], Awaitable[tuple[list[Problem], frozenset[str]]]]
     on_attempt: Callable[[str, bool], None]
+    webhook_proxy: HttpProxy = NO_PROXY

@@ -26,6 +26,8 @@ from blixard.state.activities.kinds import Effect
 
 ACPI_REPEAT_SECONDS = 5.0
 """The interval between presses of the power button, which a booting guest can miss."""
+LATE_SHUTDOWN_SECONDS = 900.0
+"""For how long after a failed stop or restart a shutdown of the guest still completes it."""
 
 
 class Step(StrEnum):
@@ -203,6 +205,9 @@ def _plan_power(
     record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float
 ) -> PlannedStep:
     """Return the next step towards the requested power state."""
+    is_late_restart = record.has_overdue_shutdown and record.action is PowerAction.RESTART
+    if is_late_restart and observed.state is DomainState.STOPPED:
+        return PlannedStep(step=Step.START)
     # A clone's start is requested again when the clone has reached its target.
     if record.settled or (record.clone_target and is_off(observed)):
         return PlannedStep(step=Step.NOTHING)
@@ -256,14 +261,26 @@ def _plan_start(observed: Observation, stopping: GracefulStop | None, now: float
     return PlannedStep(step=Step.NOTHING)
 
 
-def after_button_press(record: VmRecord, stopping: GracefulStop | None, now: float) -> GracefulStop:
+def after_button_press(
+    record: VmRecord, stopping: GracefulStop | None, now: float, default_timeout_seconds: int
+) -> GracefulStop:
     """Return the state of the graceful stop after a SHUTDOWN step at time `now`."""
     request_key = stop_request_key(record)
     if stopping is not None and stopping.request_key == request_key:
         return replace(stopping, pressed_at=now)
-    return GracefulStop(
-        request_key=request_key, pressed_at=now, deadline=now + record.stop_timeout_seconds
-    )
+    timeout_seconds = record.stop_timeout_seconds or default_timeout_seconds
+    return GracefulStop(request_key=request_key, pressed_at=now, deadline=now + timeout_seconds)
+
+
+def is_shutdown_overdue(record: VmRecord, stopping: GracefulStop | None, now: float) -> bool:
+    """Return whether a guest that may not be powered off has recently missed its deadline."""
+    if stopping is None or stopping.request_key != stop_request_key(record):
+        return False
+    return not _may_power_off(record) and 0 <= now - stopping.deadline < LATE_SHUTDOWN_SECONDS
+
+
+def _may_power_off(record: VmRecord) -> bool:
+    return record.deleting or record.stop_timeout_seconds > 0
 
 
 def is_forced_off(vm: VmRecord) -> bool:
@@ -283,11 +300,11 @@ def stop_request_key(record: VmRecord) -> tuple[int, bool]:
 
 def _plan_stop(record: VmRecord, stopping: GracefulStop | None, now: float) -> PlannedStep:
     if stopping is None or stopping.request_key != stop_request_key(record):
-        wake_seconds = min(float(record.stop_timeout_seconds), ACPI_REPEAT_SECONDS)
+        wake_seconds = min(float(record.stop_timeout_seconds or 1), ACPI_REPEAT_SECONDS)
         return PlannedStep(step=Step.SHUTDOWN, wake_seconds=wake_seconds)
     until_deadline = stopping.deadline - now
     if until_deadline <= 0:
-        return PlannedStep(step=Step.DESTROY)
+        return PlannedStep(step=Step.DESTROY if _may_power_off(record) else Step.NOTHING)
     until_next_press = stopping.pressed_at + ACPI_REPEAT_SECONDS - now
     if until_next_press <= 0:
         return PlannedStep(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Observation
@@ -19,6 +20,7 @@ from blixard.reconcile.vm.plan import (
 )
 from blixard.reconcile.vm.streaming import streaming_message
 from blixard.scheduler.placement.guest_cpu import reported_cpu
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.pools.locks import lost_lock_advice
 
 _log = structlog.get_logger(__name__)
@@ -39,18 +41,39 @@ class VmReporter:
 
         :param cause: the `Reason` of the error that the report describes, if any.
         """
+        is_same_request = new_report.power_generation == record.report.power_generation
+        # An error or a note has nothing new to say about a shutdown.
+        is_overdue = record.has_overdue_shutdown and is_same_request
+        await self._propose(record, new_report, cause, is_overdue=is_overdue)
+
+    async def report_observation(
+        self, record: VmRecord, new_report: VmReport, *, is_overdue: bool
+    ) -> None:
+        """Like `report`, but also say whether the guest has missed the end of its shutdown."""
+        is_done = new_report.power_generation == record.power_generation
+        is_overdue = is_overdue and is_done and upgrade_is_finished(self._ports.state())
+        if is_overdue:
+            note = f"the guest did not shut down within {self._ports.stop_timeout_seconds} s"
+            message = "; ".join(filter(None, (note, new_report.message)))
+            new_report = replace(new_report, message=message)
+        await self._propose(record, new_report, "", is_overdue=is_overdue)
+
+    async def _propose(
+        self, record: VmRecord, new_report: VmReport, cause: str, *, is_overdue: bool
+    ) -> None:
         if self.has_no_domain:
             new_report = without_domain(new_report)
         if new_report.cpu:
             cpu = reported_cpu(self._ports.state(), self._ports.node, new_report)
             new_report = replace(new_report, cpu=cpu)
-        body = ReportVm(uuid=self._uuid, report=new_report)
+        body = ReportVm(uuid=self._uuid, report=new_report, shutdown_overdue=is_overdue or UNSET)
         if cause == Reason.POOL_UNAVAILABLE:
             body = replace(body, unexamined=True)
         elif new_report.message and new_report.message == record.report.message:
             # A report that carries the last message over has nothing new to say about the disks.
             body = replace(body, unexamined=record.unexamined)
-        if (new_report, body.unexamined) == (record.report, record.unexamined):
+        known = (record.report, record.unexamined, record.shutdown_overdue)
+        if (new_report, body.unexamined, body.shutdown_overdue) == known:
             return
         outcome = await self._ports.propose(body)
         if outcome.code is not None:

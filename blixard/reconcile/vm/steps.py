@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.cloud_init.result import Result
@@ -89,7 +90,9 @@ class StepExecutor:
             if record.deleting:
                 await admit_deletion(self._ports, record)
             # Record the button press first, because `shutdown` may press the button and then fail.
-            self.stopping = after_button_press(record, self.stopping, time.monotonic())
+            self.stopping = after_button_press(
+                record, self.stopping, time.monotonic(), self._ports.stop_timeout_seconds
+            )
             await backend.shutdown(self._uuid)
         elif step is Step.REMOVE:
             await finish_deletion(self._ports, record, observed)
@@ -215,7 +218,8 @@ class StepExecutor:
             # next report (FAILED) counts as a crash and not as a failed start.
             after = replace(after, state=DomainState.RUNNING, reason="")
         if observed is None or is_off(observed):
-            await self._report(record, boot_report(record, after, offset))
+            booted = replace(record, shutdown_overdue=UNSET)  # This boot completes a late restart.
+            await self._report(booted, boot_report(record, after, offset))
         else:
             await self._report(record, observation_report(record, after, done=True))
 

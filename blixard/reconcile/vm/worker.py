@@ -42,6 +42,7 @@ from blixard.reconcile.vm.plan import (
     is_forced_off,
     is_guest_newer,
     is_off,
+    is_shutdown_overdue,
     is_update_due,
     observation_report,
     pending_disk_steps,
@@ -309,7 +310,8 @@ class VmWorker:
             if report.state is VmState.STOPPED and _was_on(record) and not record.stop_force:
                 for hook in self._ports.before_stop_hooks:
                     await hook(self._uuid)
-            await self._reporter.report(record, report)
+            is_overdue = is_shutdown_overdue(record, self._steps.stopping, time.monotonic())
+            await self._reporter.report_observation(record, report, is_overdue=is_overdue)
             await live_changes.report_result(self._ports, record, observed)
             if record.firmware_state and _was_on(record) and report.state is VmState.STOPPED:
                 self.wake()  # Lost firmware state is recorded only after the stop.

@@ -7,7 +7,7 @@ that does not depend on the VM is cached, and each check runs only for the nodes
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple
 
@@ -17,21 +17,22 @@ from blixard.model.placement import PlacementSpec, Strategy
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.syntax.sizes import format_bytes, format_mib
+from blixard.model.volume import MIB
 from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.placement.replica_warnings import drops_replica
 from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
+from blixard.state.indexes.node_load import ZERO_LOAD
 from blixard.state.placement import affinity, capacity
 from blixard.state.scope import ScopedState
 from blixard.state.vm.volume_moves import needs_copy
 
-IMAGE_FETCH_COST = 10
-"""Cost of having to fetch an image. One unit of cost equals one percent of a node's memory."""
-IMAGE_FETCH_COST_PER_GIB = 2
-"""Additional cost per GiB of an image that must be fetched."""
 RESIDENT_VM_COST = 10
-"""Cost of each VM that is already on the node. Applies only to the spread strategy."""
+"""Cost of each VM that is already on the node. Applies only to the spread strategy.
+
+One unit of cost equals one percent of a node's memory.
+"""
 
 _ONE_WAY_COST = 2_500
 """Cost of migrating to a node from which the VM cannot migrate back. Outweighs all memory costs."""
@@ -114,23 +115,45 @@ def rank_nodes(
     See :func:`blixard.scheduler.placement.filters.choose_node`.
     """
     nodes, positions = _node_table_cache.nodes(state), state.memory_usage.positions
-    scores = _node_scores(state, vm, nodes, migrating_vms)
+    stored_mib = _stored_image_mib(state, vm)
+    scores = _node_scores(state, vm, nodes, migrating_vms, stored_mib)
     if vm.node in positions:
         scores[positions[vm.node]] = _NOT_A_CANDIDATE
     least = min(scores, default=_NOT_A_CANDIDATE)
     if least == _NOT_A_CANDIDATE:
         return
-    first = positions.get(preferred_node, -1)
-    if first < 0 or scores[first] > least:
-        first = scores.index(least)
+    tie_breaker = _tie_breaker(state, nodes, stored_mib, preferred_node)
+    first = min((at for at, score in enumerate(scores) if score == least), key=tie_breaker)
     yield nodes.names[first]  # most callers need only the best node, so sort the rest lazily
     scores[first] = _NOT_A_CANDIDATE
-    order = sorted(range(len(scores)), key=scores.__getitem__)
+    order = sorted(range(len(scores)), key=lambda at: (scores[at], tie_breaker(at)))
     yield from (nodes.names[position] for position in order if scores[position] != _NOT_A_CANDIDATE)
 
 
+def _tie_breaker(
+    state: ClusterState, nodes: _NodeTable, stored_mib: Mapping[str, float], preferred_node: str
+) -> Callable[[int], tuple[float, bool]]:
+    """Return the sort key for nodes with the same score, by index.
+
+    A score has whole percents, and one percent of a large host holds several VMs.
+    """
+    sign = -1 if state.placement_rules.strategy is Strategy.LEAST_FREE else 1
+
+    def key(position: int) -> tuple[float, bool]:
+        name = nodes.names[position]
+        load = state.loads.get(name, ZERO_LOAD)
+        cost_mib = sign * (load.memory_mib + load.stopped_mib) - stored_mib.get(name, 0)
+        return cost_mib / nodes.memory_mib[position], name != preferred_node
+
+    return key
+
+
 def _node_scores(
-    state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]
+    state: ClusterState,
+    vm: VmRecord,
+    nodes: _NodeTable,
+    migrating_vms: Collection[str],
+    stored_mib: Mapping[str, float],
 ) -> list[int]:
     """Return the score of each node; the lowest is the best."""
     companions = affinity.accompanying_vms(state, vm, migrating_vms)
@@ -155,8 +178,9 @@ def _node_scores(
             if percent < 0:
                 scores[position] = _HARD_CONSTRAINT_COST - percent
     positions = state.memory_usage.positions
+    for name in stored_mib.keys() & positions.keys():
+        scores[positions[name]] -= int(100 * stored_mib[name] / nodes.memory_mib[positions[name]])
     for name, cost in (
-        *_image_locality_costs(state, vm),
         *_constraint_costs(state, vm, nodes, migrating_vms),
         *_one_way_costs(state, vm),
         *_replica_costs(state, vm),
@@ -195,12 +219,17 @@ def _replica_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int
             yield replica.node, -_FULL_COPY_COST
 
 
-def _image_locality_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
-    """Yield a negative cost for each node that already has one of the VM's images."""
+def _stored_image_mib(state: ClusterState, vm: VmRecord) -> dict[str, float]:
+    """Return the size of the VM's images that each node already has.
+
+    Fetching an image costs a node as much as a guest with that much memory.
+    """
+    stored_mib: dict[str, float] = {}
     for sha256 in {sha256 for _, sha256 in vm.images}:
         if (image := state.image_by_content(sha256)) is not None:
-            costs = IMAGE_FETCH_COST + image.size_bytes * IMAGE_FETCH_COST_PER_GIB // 2**30
-            yield from zip(source_nodes_of(state, sha256), repeat(-costs))
+            for node in source_nodes_of(state, sha256):
+                stored_mib[node] = stored_mib.get(node, 0) + image.size_bytes / MIB
+    return stored_mib
 
 
 def _one_way_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:

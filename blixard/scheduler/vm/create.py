@@ -183,6 +183,10 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         home=_home_node(desired),
         tenant=UNSET,  # The node that proposes the command sets the tenant.
     )
+    # A clone may leave this node, and a lack of room must not prevent a restore.
+    is_exempt = desired.allow_unprotected or desired.clone_of or desired.has_saved_spec
+    if spec.ha is HaMode.RESTART and not is_exempt:
+        ha_checks.check_failover_room(state, record)
     body = c.CreateVm(
         vm=record,
         volumes=media.new_volumes,
@@ -210,6 +214,7 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
     if image is EMPTY_BASE and "graphics" not in desired.given:
         filled["graphics"] = Graphics.VNC  # Few installers use the serial console.
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
+    spec = ha_checks.with_crash_restart(spec, desired.given)
     if "memory_mib" not in desired.given and not desired.clone_of and not desired.has_saved_spec:
         minimum = minimum_memory_mib(image)
         minimum = min(minimum, spec.max_memory_mib or minimum)

@@ -2,12 +2,24 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.ha import HaMode
+from blixard.model.ha import HaMode, OnCrash
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
+from blixard.state.ha.pool_reservation import has_room_for_failover
+from blixard.state.placement.capacity import free_capacity
 from blixard.state.pools.disks import is_shared
+
+
+def with_crash_restart(spec: VmSpec, given: frozenset[str]) -> VmSpec:
+    """Return the spec of a VM that is getting its `ha` setting, with the implied `on_crash`."""
+    if spec.ha is HaMode.RESTART and "on_crash" not in given:
+        return replace(spec, on_crash=OnCrash.RESTART)
+    return spec
 
 
 def check_spec(state: ClusterState, spec: VmSpec) -> None:
@@ -66,3 +78,15 @@ def check_cluster(state: ClusterState, node: str) -> None:
     ):
         if blocker:
             raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="spec.ha", reason=reason)
+
+
+def check_failover_room(state: ClusterState, vm: VmRecord) -> None:
+    """Check that another node has room for a VM that is getting high availability."""
+    if not has_room_for_failover(state, vm, free_capacity(state)):
+        raise BlixardError(
+            Code.RESOURCE_EXHAUSTED,
+            f"no other node that may run VM {vm.name} has the memory and vCPUs for it if node "
+            f"{vm.node} fails: make room, or set allow_unprotected",
+            field="spec.ha",
+            reason=Reason.HA_NEEDS_ROOM,
+        )

@@ -66,6 +66,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     """The desired state of one VM, as requested by a caller.
 
     - `given`: the fields of `spec` that the caller set.
+    - `stop_timeout_seconds`: when a guest that has not shut down is powered off; 0 for never.
     - `action`: RESUME or RESET. `state` is then STARTED, but a VM that is off is refused instead of
       started.
     - `clone_of`: the name of the VM to clone, if this VM does not exist yet.
@@ -88,6 +89,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
     - `selector`: labels for which an existing VM must not have other values.
     - `may_move_volumes`: the caller first moves the volumes that `moves_before` returns.
+    - `distrusts_report`: request a start even if the guest was last reported as running.
+    - `allow_unprotected`: turn high availability on even without room for a failover.
     """
 
     spec: VmSpec
@@ -116,6 +119,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     backups_from: str = ""
     log_position: DataVersion = UNVERSIONED
     may_move_volumes: bool = False
+    distrusts_report: bool = False
+    allow_unprotected: bool = False
 
 
 @dataclass(frozen=True)
@@ -306,6 +311,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         platform.check_cpu_model(spec, state.nodes[record.node])
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         ha_checks.check_cluster(state, record.node)
+        if not desired.allow_unprotected:
+            ha_checks.check_failover_room(state, replace(record, spec=spec))
     path_warnings: tuple[str, ...] = ()
     if spec.protect.copies > record.spec.protect.copies:
         path_warnings = check_replication(state, record.node, spec.protect.copies)
@@ -458,7 +465,8 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if "nics" in values:
         wanted = nics.assign_macs(state, record.name, values["nics"], record.spec.nics)
         values["nics"] = addresses.assign_addresses(state, state.nodes[record.node], record, wanted)
-    return replace(record.spec, **values)
+    spec = replace(record.spec, **values)
+    return spec if spec.ha is record.spec.ha else ha_checks.with_crash_restart(spec, desired.given)
 
 
 def is_equivalent(record: VmRecord, name: str, value: object) -> bool:
@@ -508,9 +516,16 @@ def _power_change(
             raise _not_running_error(record, "paused")
         return _PAUSE
     if desired.state is DesiredState.STARTED:
+        # After a failed stop or restart, only a new request ends what is left of it.
+        if record.has_overdue_shutdown or (
+            desired.distrusts_report and is_reported_running(record)
+        ):
+            return _START
         return {Power.STOPPED: _START, Power.PAUSED: _START_PAUSED}.get(current_power)
     if desired.state is DesiredState.STOPPED:
-        escalates = desired.force and not record.stop_force and record.state is VmState.STOPPING
+        sets_deadline = desired.stop_timeout_seconds and not record.stop_timeout_seconds
+        is_harder = (desired.force or sets_deadline) and not record.stop_force
+        escalates = is_harder and record.state is VmState.STOPPING
         is_unknown = record.state is VmState.UNKNOWN
         return (
             _STOP
@@ -521,6 +536,11 @@ def _power_change(
             else None
         )
     return _RESTART if desired.state is DesiredState.RESTARTED else None
+
+
+def is_reported_running(record: VmRecord) -> bool:
+    """Return whether only the last report says that a start has nothing to do."""
+    return record.settled and record.state is VmState.RUNNING
 
 
 def _is_unexpectedly_off(record: VmRecord) -> bool:

@@ -24,6 +24,7 @@ from blixard.reconcile.drain.balancing_loop import LatestLoad
 from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.audit.trail import AuditTrail
+from blixard.security.http_proxy import NO_PROXY, HttpProxy
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.pending_placements import PendingPlacements
 from blixard.services.base.ports import ClusterPorts, GuestPorts, ImagePorts
@@ -70,6 +71,7 @@ class NodeContext:
     backups: BackupStores
     usage: UsageRecorder
     stop_timeout_seconds: int
+    webhook_proxy: HttpProxy = NO_PROXY
     pending_placements: PendingPlacements = field(default_factory=PendingPlacements)
     """Placements that are proposed but not yet applied, which the scheduler must count."""
     proposal_slots: asyncio.Semaphore = field(

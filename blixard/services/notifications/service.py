@@ -115,7 +115,7 @@ async def send_test_notification(
         cluster_id=node_ctx.state.cluster_id, node=node_ctx.node, target=name, events=(event,)
     )
     try:
-        reason = await sending.send(target, test, node_ctx.secrets)
+        reason = await sending.send(target, test, node_ctx.secrets, node_ctx.webhook_proxy)
     except errors.DeliveryError as error:
         reason = str(error)
     if reason:

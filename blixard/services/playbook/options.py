@@ -10,6 +10,7 @@ from msgspec import UNSET, Struct
 from blixard.model.drill import DrillSchedule
 from blixard.model.forward import LOOPBACK, Forward
 from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, QuotaRecord
+from blixard.model.ha import HaMode, OnCrash
 from blixard.model.hardware import NEWEST_REVISION
 from blixard.model.image import ImageFormat, Placing
 from blixard.model.offsite import EVERY_SECONDS_DEFAULT, OffsiteCopySpec
@@ -136,6 +137,8 @@ def vm_options(vm: VmRecord, image: ImageRecord | None) -> Options:
             defaults["memory_mib"] = None  # The image can raise the default, so state the size.
     if not vm.image:
         defaults["graphics"] = Graphics.VNC
+    if vm.spec.ha is HaMode.RESTART:
+        defaults["on_crash"] = OnCrash.RESTART
     return {
         field.option_name: _KIND_FORMATS.get(field.kind, _plain)(value)
         for field in FIELDS

@@ -26,6 +26,9 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RestoreVmRequest: frozenset({"discard_disks"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
+    r.CreateVmRequest: frozenset({"allow_unprotected"}),
+    r.UpdateVmRequest: frozenset({"allow_unprotected"}),
+    r.ApplyVmRequest: frozenset({"allow_unprotected"}),
     SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""

@@ -16,7 +16,13 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmState
 from blixard.scheduler.plan import current_name, plan_vm
-from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields, name_in_use_error
+from blixard.scheduler.vm.update import (
+    DesiredVm,
+    VmPlan,
+    given_fields,
+    is_reported_running,
+    name_in_use_error,
+)
 from blixard.scheduler.vm.volume_moves import moves_before
 from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
 from blixard.services.base.context import CallContext, Decision
@@ -34,6 +40,7 @@ from blixard.services.vm.transfer_warnings import transfer_warnings
 from blixard.services.vm.volume_moves import commit_with_volumes, dry_run
 from blixard.services.vm.wait import wait_vm
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 
 
@@ -67,6 +74,7 @@ class VmService:
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             tenant=ctx.new_vm_owner(),
             excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
+            allow_unprotected=request.allow_unprotected,
         )
         warnings: tuple[str, ...] = ()
 
@@ -134,6 +142,7 @@ class VmService:
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
             home=request.home,
+            allow_unprotected=request.allow_unprotected,
             may_move_volumes=True,
         )
         if not request.data_lost:
@@ -149,7 +158,9 @@ class VmService:
             given=given_fields(request.spec, request.update_mask),
             state=request.state or DesiredState.PRESENT,
             force=request.force,
-            stop_timeout_seconds=request.stop_timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
+            stop_timeout_seconds=_power_off_seconds(
+                ctx, request.stop_timeout_seconds, is_deletion=request.state is DesiredState.ABSENT
+            ),
             clone_of=request.clone_of,
             from_snapshot=request.from_snapshot,
             new_name=request.new_name,
@@ -165,6 +176,7 @@ class VmService:
             remove_labels=request.remove_labels,
             selector=request.selector,
             explain=request.dry_run,
+            allow_unprotected=request.allow_unprotected,
         )
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
@@ -206,7 +218,9 @@ class VmService:
 
     async def start_vm(self, ctx: CallContext, request: r.StartVmRequest) -> r.VmReply:
         """Request a start. Does nothing if the VM is running."""
-        return await self._change(ctx, _desired_power(request.name, DesiredState.STARTED))
+        desired = _desired_power(request.name, DesiredState.STARTED)
+        distrusts_report = await _may_be_booting(ctx.node_ctx, request.name)
+        return await self._change(ctx, replace(desired, distrusts_report=distrusts_report))
 
     async def pause_vm(self, ctx: CallContext, request: r.PauseVmRequest) -> r.VmReply:
         """Request a pause. Does nothing if the VM is already paused, for any reason."""
@@ -229,21 +243,21 @@ class VmService:
             given=frozenset(),
             state=DesiredState.RESTARTED,
             force=request.force,
-            stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
+            stop_timeout_seconds=_power_off_seconds(ctx, request.timeout_seconds),
         )
         return await self._change(ctx, desired)
 
     async def stop_vm(self, ctx: CallContext, request: r.StopVmRequest) -> r.VmReply:
         """Request a graceful stop.
 
-        The guest is powered off when the timeout expires, or immediately if `force` is set.
+        The guest is powered off only after a given timeout, or immediately if `force` is set.
         """
         desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.STOPPED,
             force=request.force,
-            stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
+            stop_timeout_seconds=_power_off_seconds(ctx, request.timeout_seconds),
         )
         return await self._change(ctx, desired)
 
@@ -356,6 +370,25 @@ def _at_log_position(ctx: CallContext, desired: DesiredVm) -> DesiredVm:
     if not desired.backups_from:
         return desired
     return replace(desired, log_position=ctx.node_ctx.backup_ports.log_position())
+
+
+async def _may_be_booting(node_ctx: NodeContext, name: str) -> bool:
+    """Return whether the report of a running guest may be from before a boot of its host."""
+    vm, exchange = node_ctx.state.vm(name), node_ctx.power_progress
+    if vm is None or not is_reported_running(vm) or unreachable_reason(node_ctx.state, vm.node):
+        return False
+    if vm.node == node_ctx.node:
+        return not exchange.own.knows_starts
+    progress = (await exchange.ask([vm.node])).get(vm.node)
+    return progress is None or not progress.knows_starts
+
+
+def _power_off_seconds(ctx: CallContext, requested: int, *, is_deletion: bool = False) -> int:
+    """Return when a guest that has not shut down is powered off, or 0 for never."""
+    # A node of the last release would take 0 for an immediate power-off.
+    if is_deletion or not upgrade_is_finished(ctx.node_ctx.state):
+        return requested or ctx.node_ctx.stop_timeout_seconds
+    return requested
 
 
 def _desired_power(name: str, state: DesiredState, action: PowerAction | None = None) -> DesiredVm:

@@ -12,10 +12,10 @@ from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.hypervisor.host.console_boot import boot_inode
 from blixard.model import requests as r
 from blixard.model.advice import Confirmation, advise
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.pending_change import ChangeState, PendingChange
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power, VmState, WaitCondition
+from blixard.model.vm import Power, PowerAction, VmState, WaitCondition
 from blixard.scheduler.migration.clone_placement import waiting_message
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest import cloud_init
@@ -43,13 +43,30 @@ _FIRST_CHECK_SECONDS = 5.0
 def unmet_conditions(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
     """Return the names of the conditions that a VM does not meet, except `_GUEST_OUTPUT`.
 
-    :raises BlixardError: FAILED_PRECONDITION if the VM has failed and cannot meet the conditions.
+    :raises BlixardError: FAILED_PRECONDITION if the VM has failed and cannot meet the conditions,
+        or if the stop or restart that would meet them has failed.
     """
     if record.settled and record.state is VmState.FAILED and _cannot_be_met(record, conditions):
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"VM {record.name} failed: {record.report.message}"
         )
+    if record.has_overdue_shutdown:
+        _check_shutdown_not_awaited(record, conditions)
     return tuple(c.value for c in conditions if not _is_met(record, c))
+
+
+def _check_shutdown_not_awaited(record: VmRecord, conditions: Iterable[WaitCondition]) -> None:
+    is_restart = record.action is PowerAction.RESTART
+    verb, goal = ("restart", _W.RUNNING) if is_restart else ("stop", _W.STOPPED)
+    if goal in conditions:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {record.name} did not {verb}: {record.report.message}, and was not powered off. "
+            f"To wait again, run {advise(f'vm {verb} {record.name}', Confirmation.POWER_OFF)}. "
+            "--grace TIME powers the guest off only after that time. In a task, set force or "
+            "stop_timeout",
+            reason=Reason.SHUTDOWN_TIMED_OUT,
+        )
 
 
 def _awaited_changes(record: VmRecord, state: ClusterState, condition: WaitCondition) -> list[str]:

@@ -30,6 +30,7 @@ VOLATILE_VM_FIELDS = frozenset(
         *("standbys", "recovery", "recent_backups", "root_disk_created", "crash"),
         *("armed_epoch", "failover_ages_ms", "handover", "failover_attempt", "ceph_clients"),
         *("deleting", "retention_seconds", "live_copy", "captures", "diverged_replicas"),
+        "shutdown_overdue",
     }
 )
 """The fields of `VmRecord` that `has_same_records` ignores."""

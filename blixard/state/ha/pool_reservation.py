@@ -18,7 +18,7 @@ from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.reservation import demand_of_node
 from blixard.state.indexes import node_load
-from blixard.state.indexes.failover_demand import Demand
+from blixard.state.indexes.failover_demand import Demand, PoolVmKind, combine
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import problem_on
 
@@ -65,6 +65,36 @@ def uncovered_node(
         ):
             return source
     return ""
+
+
+def has_room_for_failover(state: ClusterState, vm: VmRecord, free: FreeCapacity) -> bool:
+    """Return whether a VM that gets high availability fits on another node if its host fails.
+
+    The host's other VMs come first. A node that is cordoned or unreachable counts, because
+    maintenance does not change what the cluster can protect.
+    """
+    size, labels = taken_of_host(vm), frozenset(vm.spec.placement.node_labels.items())
+    targets = [node for node in state.nodes if node != vm.node]
+    demand, left = demand_of_node(state, vm.node), left_by_replicas(state, vm.node, free)
+    if vm.location.is_shared:
+        own = Demand(on_pools={PoolVmKind(vm.location.pool, labels, size): 1})
+        if _fits_in_any_order(state, combine(demand, own, 1), targets, free):
+            return True
+    if demand.on_pools:
+        others = ClusterState.vms_on(state, vm.node)
+        on_pools = (v for v in others if v.location.is_shared and _needs_reserve(state, v))
+        _without_target(state, on_pools, targets, left)
+    counted = node_load.loads_of_vm(vm, state.operations) if vm.uuid in state.vms else {}
+    return any(
+        _is_enough(state, node, left[node] if node in counted else subtract(left[node], size))
+        for node in targets
+        if labels <= state.nodes[node].labels.items()
+        if not vm.location.is_shared or may_run_on(state, vm, node)
+    )
+
+
+def _is_enough(state: ClusterState, node: str, rest: Taken) -> bool:
+    return rest.memory_mib >= 0 and (rest.vcpus >= 0 or not state.nodes[node].cpus)
 
 
 def usable_targets(state: ClusterState) -> list[str]:
@@ -122,8 +152,7 @@ def _without_target(
         counted, size = node_load.loads_of_vm(vm, state.operations), taken_of_host(vm)
         for node in sorted(targets, key=lambda node: preference(left, node)):
             rest = left[node] if node in counted else subtract(left[node], size)
-            fits = rest.memory_mib >= 0 and (rest.vcpus >= 0 or not state.nodes[node].cpus)
-            if fits and may_run_on(state, vm, node):
+            if _is_enough(state, node, rest) and may_run_on(state, vm, node):
                 left[node] = rest
                 break
         else:

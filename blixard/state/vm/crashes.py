@@ -12,6 +12,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
+from blixard.model.ha import HaMode, OnCrash
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import CrashRecord, RestartCrashedVm
 from blixard.model.replicated.records import VmRecord
@@ -50,6 +51,21 @@ def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
         restarts=last.restarts,
     )
     return replace(new, crash=crash)
+
+
+def with_restarts_for_ha(state: ClusterState) -> ClusterState:
+    """Return the state in which every VM with high availability restarts after a crash.
+
+    Up to level 23, such a VM got `on_crash` STOP by default, which looks the same as a choice.
+    """
+    for vm in sorted(state.vms.values(), key=lambda vm: vm.uuid):
+        if vm.spec.ha is HaMode.RESTART and vm.spec.on_crash is OnCrash.STOP:
+            spec = replace(vm.spec, on_crash=OnCrash.RESTART)
+            # A guest that is down stays down, even if an earlier setting has recorded its crash.
+            crash = vm.crash if vm.restarts_after_crash else UNSET
+            changed = replace(vm, spec=spec, crash=crash, revision=vm.revision + 1)
+            state = vm_table.put(state, changed)
+    return state
 
 
 def pending_crash(vm: VmRecord) -> CrashRecord | None:

@@ -360,6 +360,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
     reported = replace(vm, report=body.report, unexamined=body.unexamined)
+    if body.shutdown_overdue or vm.shutdown_overdue:
+        reported = _with_overdue_shutdown(vm, reported, body.shutdown_overdue)
     reported = crashes.with_crash_recorded(vm, reported, state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)
@@ -368,6 +370,20 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
     if vm.awaited_addresses:
         reported = live_changes.with_awaited_addresses(reported, vm.awaited_addresses)
     return vm_table.put(state, reported), vm.uuid
+
+
+def _with_overdue_shutdown(old: VmRecord, new: VmRecord, is_overdue: bool | UnsetType) -> VmRecord:
+    """Return `new` with a desired power state that follows a guest whose stop has failed.
+
+    A guest that keeps running must count as on: a failover or a migration would leave it off.
+    """
+    new = replace(new, shutdown_overdue=is_overdue)
+    if new.has_overdue_shutdown and new.power is Power.STOPPED:
+        return replace(new, power=Power.RUNNING)
+    has_shut_down = old.has_overdue_shutdown and new.report.state is VmState.STOPPED
+    if has_shut_down and new.action is not PowerAction.RESTART:
+        return replace(new, power=Power.STOPPED)
+    return new
 
 
 def encrypt_user_data(state: ClusterState, command: c.Command, body: c.SealVm) -> RuleResult:

@@ -213,7 +213,7 @@ class GrpcClient:
 
     async def _translate_error(self, error: Any) -> BlixardError:
         daemon_error = error_of(
-            error.code(), error.details() or "", error.trailing_metadata() or ()
+            error.code(), error.details() or "", error.trailing_metadata() or (), self._target
         )
         if daemon_error is not None:
             return daemon_error

@@ -61,7 +61,10 @@ def status_of(
 
 
 def error_of(
-    status: grpc.StatusCode, details: str, trailing: Iterable[tuple[str, str | bytes]]
+    status: grpc.StatusCode,
+    details: str,
+    trailing: Iterable[tuple[str, str | bytes]],
+    target: str = "the server",
 ) -> BlixardError | None:
     """Return the BlixardError of a failed call, or None if the daemon did not send the error.
 
@@ -71,7 +74,9 @@ def error_of(
     """
     metadata = {key: value for key, value in trailing if isinstance(value, str)}
     if CODE_KEY not in metadata:
-        if status in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED):
+        if status is grpc.StatusCode.DEADLINE_EXCEEDED:  # gRPC's text can be "Stream removed".
+            return BlixardError(_CODE[status], f"{target} did not answer before the deadline")
+        if status is grpc.StatusCode.RESOURCE_EXHAUSTED:
             return BlixardError(_CODE[status], details)
         return None
     codes = {code.value: code for code in Code}

@@ -94,7 +94,7 @@ async def test_a_key_for_an_unreachable_vm_causes_a_warning(run: Run, cluster: A
         ("vm revert", "vm snapshot revert"),
         ("node add", "cluster join"),
         ("node remove", "cluster remove"),
-        ("volume attach", "vm update NAME --volume VOLUME"),
+        ("volume attach", "vm update NAME --add-volume VOLUME"),
     ],
 )
 async def test_the_command_for_an_intention_is_suggested(run: Run, words: str, meant: str) -> None:

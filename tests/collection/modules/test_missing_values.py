@@ -90,7 +90,7 @@ SAFE_DEFAULTS = (
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
-    "allow_unencrypted accept findings scope plan_removal on_image_change "
+    "allow_unencrypted allow_unprotected accept findings scope plan_removal on_image_change "
     "end_wait release with_backups with_offsite inspect_host old_cluster_is_off"
 )
 """The names of the options whose default neither grants access nor destroys data."""

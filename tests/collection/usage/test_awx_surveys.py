@@ -124,6 +124,8 @@ def test_a_vm_gets_a_static_address_labels_and_a_tenant(job: Job, task: Task) ->
     (nic,) = task("vm_info", name="web")["vms"][0]["spec"]["nics"]
     assert nic["static_addresses"] == ["192.0.2.22/24", "2001:db8::21/64"]
     assert set(nic["gateways"]) == {"192.0.2.1", "2001:db8::1"}
+    single = answers | {"vm_address": "198.51.100.7/32"}
+    assert "give its gateway too" in job("create_vm", **single, fails=True)
     assert "belongs to tenant default" in job(
         "create_vm", vm_name="web", vm_tenant="shop", fails=True
     )

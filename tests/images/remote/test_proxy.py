@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from base64 import b64encode
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from blixard.images.remote.fetch import Downloader
 from blixard.images.remote.resolving import addresses_bypassing_proxy
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
+from blixard.security.http_proxy import HttpProxy
 from tests.support.network.web_server import file, head, raw_response, redirect, web_server
 from tests.support.security.certificates import certificates
 
@@ -27,11 +29,11 @@ async def resolve(host: str, port: int) -> list[str]:
     return ADDRESSES[host]
 
 
-async def read(directory: Path, url: str, proxy_port: int) -> bytes:
+async def read(directory: Path, url: str, proxy_port: int, *credentials: str) -> bytes:
     downloader = Downloader(
         ImageStore(directory, max_bytes=1 << 20),
         allowed=parse_networks(["127.0.0.1/32"]),
-        proxy=f"http://127.0.0.1:{proxy_port}",
+        proxy=HttpProxy(f"http://127.0.0.1:{proxy_port}", *credentials),
         resolve=resolve,
         tls=TRUSTED.client_context(),
     )
@@ -95,3 +97,15 @@ async def test_a_refusal_names_the_proxy(tmp_path: Path) -> None:
     async with web_server(raw_response(head("403 Forbidden", "Content-Length: 0"))) as proxy:
         with pytest.raises(BlixardError, match=r"\(images.proxy\) responded with status 403"):
             await read(tmp_path, "https://vendor.test/a", proxy.port)
+
+
+async def test_the_proxy_gets_the_password_from_the_file(tmp_path: Path) -> None:
+    password = tmp_path / "password"
+    async with web_server(file(b"disk")) as proxy:
+        with pytest.raises(BlixardError, match="cannot read the proxy's password"):
+            await read(tmp_path, "http://vendor.test/a", proxy.port, "me@corp", str(password))
+        password.write_text("a:b/c@%41\n")
+        await read(tmp_path, "http://vendor.test/a", proxy.port, "me@corp", str(password))
+    headers = proxy.requests[0].headers
+    assert headers["proxy-authorization"] == f"Basic {b64encode(b'me@corp:a:b/c@%41').decode()}"
+    assert headers["authorization"] == "secret"

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
 from blixard.guard.messages import Status, WatchdogRequest
@@ -117,14 +118,23 @@ class Node:
                 if self.replicates and self.cluster.vm().node == "n1":
                     self.cluster.replicate(n2=0)
                 self._apply()
-            for _ in range(2):
-                self._clock.advance(0.5)
-                for _ in range(12):
-                    await asyncio.sleep(0)
+            await self._pass_second()
             self.was_frozen |= self.is_frozen
             assert not self.failures
             if check and self.is_armed:
                 assert "web" in self.loop.guard.instructions.guarded
+
+    async def wait(self, seconds: int) -> None:
+        """Let time pass for this node only."""
+        self._apply()
+        for _ in range(seconds):
+            await self._pass_second()
+
+    async def _pass_second(self) -> None:
+        for _ in range(2):
+            self._clock.advance(0.5)
+            for _ in range(12):
+                await asyncio.sleep(0)
 
     def _apply(self) -> None:
         self.state = self.cluster.state
@@ -176,6 +186,20 @@ async def test_vm_is_armed_only_after_the_guard_has_acknowledged_it(starting: No
     await starting.run(2)
     assert starting.is_armed
     assert not starting.was_frozen
+
+
+async def test_guard_is_reported_as_soon_as_the_node_has_registered(starting: Node) -> None:
+    await starting.crash()
+    cluster = starting.cluster
+    cluster.commit(c.DeleteVm(uuid="web", stop_force=True, stop_timeout_seconds=0))
+    cluster.commit(c.RemoveVm(uuid="web"), "n1")
+    registered = replace(cluster.state, leases=cluster.state.leases.remove("n1"))
+    cluster.state = starting.state = replace(registered, nodes=registered.nodes.remove("n1"))
+    starting.start()
+    await starting.wait(1)
+    cluster.state = registered
+    await starting.wait(1)
+    assert cluster.state.leases["n1"].fences_itself
 
 
 async def test_lease_states_the_timeout_of_the_device_before_arming(starting: Node) -> None:

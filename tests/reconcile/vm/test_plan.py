@@ -251,11 +251,11 @@ def test_disk_grows_before_a_start_but_after_urgent_steps(
 
 
 def test_repeated_button_press_keeps_the_deadline_and_a_new_request_resets_it() -> None:
-    first = after_button_press(record(OFF), None, NOW)
+    first = after_button_press(record(OFF), None, NOW, 30)
     assert first.deadline == NOW + 60
-    assert after_button_press(record(OFF), first, NOW + 5) == replace(first, pressed_at=NOW + 5)
+    assert after_button_press(record(OFF), first, NOW + 5, 30) == replace(first, pressed_at=NOW + 5)
     newer = record(OFF, power_generation=3, stop_timeout_seconds=7)
-    assert after_button_press(newer, first, NOW + 5).deadline == NOW + 12
+    assert after_button_press(newer, first, NOW + 5, 30).deadline == NOW + 12
 
 
 def test_a_failed_start_stays_visible_until_the_guest_runs() -> None:
@@ -494,7 +494,7 @@ class World:
                 assert self.domain is not None
                 new = reset_report(vm, self.domain, 0)
             case Step.SHUTDOWN:
-                self.stopping = after_button_press(vm, self.stopping, self.now)
+                self.stopping = after_button_press(vm, self.stopping, self.now, 30)
                 if not self.ignores_acpi:
                     self.set(D.STOPPED)
             case Step.DESTROY:

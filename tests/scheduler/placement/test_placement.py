@@ -122,12 +122,21 @@ def test_stopped_vms_are_spread_too() -> None:
 
 def test_cost_of_fetching_an_image_grows_with_its_size() -> None:
     state = with_vms(cluster("a", "b", image_on=("a",)), {"web1": "a"}, memory_mib=512)
-    assert new_vm(state).node == "a", "a is slightly fuller but has the image"
-    state = with_vms(state, {"web2": "a"}, memory_mib=2048)
     assert new_vm(state).node == "b"
-    large = image("a", size_bytes=20 * GIB)
+    large = image("a", size_bytes=GIB)
     state = replace(state, images=HashTrieMap({"tiny:1": large}))
-    assert new_vm(state).node == "a"
+    assert new_vm(state).node == "a", "a is slightly fuller but has the image"
+
+
+def test_first_vms_are_spread_over_large_hosts() -> None:
+    state, nodes = cluster("a", "b", "c"), []
+    large = {name: replace(node, memory_mib=512 * 1024) for name, node in state.nodes.items()}
+    state = vm_table.with_nodes(state, HashTrieMap(large))
+    state = replace(state, images=HashTrieMap({"tiny:1": image("b", size_bytes=GIB // 2)}))
+    for at in range(4):
+        nodes.append(new_vm(state, memory_mib=1024).node)
+        state = with_vms(state, {f"vm{at}": nodes[-1]})
+    assert nodes == ["b", "a", "c", "b"]
 
 
 def test_reasons_why_a_node_cannot_fetch_the_image() -> None:

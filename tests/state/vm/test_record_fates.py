@@ -144,6 +144,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     "firmware_state": (FirmwareStateRecord((FirmwarePart.TPM,)), RESET, RESET, RESET, KEPT),
     "clone_target": ("n3", RESET, REFUSED, RESET, RESET),
     "unexamined": (True, KEPT, RESET, RESET, KEPT),  # The next report replaces the value.
+    "shutdown_overdue": (True, KEPT, RESET, RESET, KEPT),  # Likewise.
     "root_disk_created": (True, KEPT, RESET, RESET, KEPT),
     "captures": (Captures(0, at_ms=7), KEPT, NEW, RESET, KEPT),  # It is valid for one epoch only.
     "diverged_replicas": (

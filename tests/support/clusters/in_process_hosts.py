@@ -264,6 +264,7 @@ class Host:
             backend=self.backend,
             volumes=VolumeFiles(self.backend, pools, gate),
             gate=gate,
+            stop_timeout_seconds=self.timeout_seconds,
             pools=pools,
             descriptions=descriptions,
             permits=self.permits,
@@ -286,7 +287,6 @@ class Host:
             tunnels=tunnels,
             native_tls=native_tls,
             permits=self.permits,
-            stop_timeout_seconds=self.timeout_seconds,
             cluster_concurrency=self.cluster_concurrency,
         )
         self.migration_loop = MigrationLoop(moving, on_failure=self.defects.append)

@@ -57,7 +57,7 @@ def test_unmanaged_domain_is_adopted_exported_and_imported(
         assert last.vm.spec.memory_mib == 160
         client.wait_vm(ADOPTED, [WaitCondition.CONSOLE], console_text="it is adopted")
 
-        client.stop_vm(ADOPTED)
+        client.stop_vm(ADOPTED, timeout_seconds=60)
         client.wait_vm(ADOPTED, [WaitCondition.STOPPED])
         client.export_vm(ADOPTED, tmp_path / "adopted.tar")
         client.import_vm(tmp_path / "adopted.tar", name=COPY, power=Power.RUNNING)

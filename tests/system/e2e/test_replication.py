@@ -131,7 +131,7 @@ async def exercise(guest: Guest) -> None:
     await guest.wait_for_replica()
 
     await guest.write("second", 8, 3)
-    await client.stop_vm(NAME)
+    await client.stop_vm(NAME, timeout_seconds=60)
     await client.wait_vm(NAME, [WaitCondition.STOPPED], timeout_seconds=SECONDS)
     await guest.cluster.kill("n1")
     await guest.cluster.kill("n2")

@@ -77,7 +77,7 @@ def test_vm_keeps_its_identity_and_its_last_writes(lab: Lab) -> None:
     assert after["uuid"] == before["uuid"]
     for field in ("nics", "disks", "autostart"):
         assert after["spec"][field] == before["spec"][field]
-    blixard(new, "vm stop web1")
+    blixard(new, "vm stop web1 --grace 60")
     volume = f"{DATA}/volumes/{blixard(new, 'volume show web1-data')['uuid']}.qcow2"
     new.run("qemu-io", "-r", "-c", "read -P 7 0 4096", volume)
     new.run("qemu-img", "convert", "-O", "raw", f"{directory}/root.qcow2", "/srv/disk")

@@ -26,12 +26,12 @@ function useShutdown() {
       hint="Skips the guest's shutdown. Data that the guest has not written to disk is lost."
     />
     <${NumberField}
-      label="Time for the shutdown"
+      label="Power off after"
       name="timeout_seconds"
       unit="seconds"
       min="1"
-      placeholder="The host's default"
-      hint="After this time, the guest is powered off."
+      placeholder="Never"
+      hint="Without a time, a guest that does not shut down keeps running."
       disabled=${force}
       value=${seconds}
       onChange=${setSeconds}

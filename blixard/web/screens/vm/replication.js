@@ -35,6 +35,20 @@ function settingsOf({ protect, ha = "none", max_loss_seconds = 0 }) {
   };
 }
 
+/** @param {{value: boolean, onChange: (value: boolean) => void}} props */
+function AllowUnprotected(props) {
+  const hint = "The VM is unprotected until another host has the memory and CPUs for it.";
+  return html`<${Checkbox} label="Even without room for a failover" name="allow_unprotected" hint=${hint} ...${props} />`;
+}
+
+/**
+ * @param {ReturnType<typeof updateRequest>} request
+ * @param {boolean} allowUnprotected
+ */
+function allowing(request, allowUnprotected) {
+  return request && allowUnprotected ? { ...request, allow_unprotected: true } : request;
+}
+
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props */
 function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   const before = settingsOf(spec);
@@ -42,7 +56,9 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   const [interval, setIntervalSeconds] = useState(/** @type {number | null} */ (before.protect.every_seconds));
   const [ha, setHa] = useState(before.ha === "restart");
   const [maxLoss, setMaxLoss] = useState(before.max_loss_seconds || null);
+  const [allowUnprotected, setAllowUnprotected] = useState(false);
   const failsOver = ha && copies > 0;
+  const turnsOn = failsOver && before.ha !== "restart";
   const wanted = {
     protect: { copies, every_seconds: interval ?? DEFAULT_INTERVAL_SECONDS },
     ha: /** @type {Schema<"HaMode">} */ (failsOver ? "restart" : "none"),
@@ -55,7 +71,7 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
       confirm="Save"
       danger=${copies === 0}
       method="VmService/ApplyVm"
-      request=${updateRequest(spec.name ?? "", before, wanted)}
+      request=${allowing(updateRequest(spec.name ?? "", before, wanted), turnsOn && allowUnprotected)}
       base=${{ spec, revision }}
       dryRun
       summary=${copies === 0 && before.protect.copies > 0 && "The existing replicas are deleted."}
@@ -87,6 +103,7 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
         value=${failsOver}
         onChange=${setHa}
       />
+      ${turnsOn && html`<${AllowUnprotected} value=${allowUnprotected} onChange=${setAllowUnprotected} />`}
       ${
         failsOver &&
         html`
@@ -108,6 +125,7 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
 
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props The VM is on a shared pool, and needs no replica. */
 function HighAvailabilityDialog({ vm: { spec, revision }, onClose }) {
+  const [allowUnprotected, setAllowUnprotected] = useState(false);
   const turnsOn = spec.ha !== "restart";
   const verb = turnsOn ? "Turn on" : "Turn off";
   const summary = turnsOn
@@ -119,13 +137,15 @@ function HighAvailabilityDialog({ vm: { spec, revision }, onClose }) {
       title="${verb} high availability for ${spec.name}"
       confirm=${verb}
       method="VmService/ApplyVm"
-      request=${updateRequest(spec.name ?? "", spec, { ha: turnsOn ? "restart" : "none" })}
+      request=${allowing(updateRequest(spec.name ?? "", spec, { ha: turnsOn ? "restart" : "none" }), allowUnprotected)}
       base=${{ spec, revision }}
       dryRun
       summary=${summary}
       success="Updated the high availability of ${spec.name}"
       onClose=${onClose}
-    />
+    >
+      ${turnsOn && html`<${AllowUnprotected} value=${allowUnprotected} onChange=${setAllowUnprotected} />`}
+    <//>
   `;
 }
 

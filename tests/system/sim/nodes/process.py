@@ -12,9 +12,11 @@ from typing import Any
 
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.hypervisor.host.layout import Layout
+from blixard.model.base import Value
 from blixard.reconcile.cluster.clock_loop import ClockLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.member_loop import MemberLoop
+from blixard.reconcile.host.power_progress import ProgressExchange
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.node_context import PROPOSALS_MAX, NodeContext
 from blixard.services.base.pending_placements import PendingPlacements
@@ -149,6 +151,7 @@ class Process:
             "pending_placements": PendingPlacements(),
             "proposal_slots": asyncio.Semaphore(PROPOSALS_MAX),
             "report_age_ms": int,
+            "power_progress": _booted_nodes(),
         }
         return NodeContext(**{field.name: parts[field.name] for field in fields(NodeContext)})
 
@@ -181,3 +184,14 @@ class Process:
 def node_name(number: int) -> str:
     """Return the name of a node."""
     return f"node-{number}"
+
+
+def _booted_nodes() -> ProgressExchange:
+    """Return an exchange in which every node has finished the autostart after its boot."""
+
+    async def call_peer(node: str, request: Value) -> Value:
+        return exchange.own
+
+    exchange = ProgressExchange(call_peer)
+    exchange.set_starting(())
+    return exchange

@@ -405,7 +405,8 @@ options:
     version_added: 0.12.0
   on_crash:
     description:
-      - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
+      - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.
+        Turning high availability on selects restart, unless this setting is given too.'
       - The default for a new VM is V(stop).
       - A crash means that QEMU dies or the guest panics. A guest that shuts itself down stays off.
     type: str

@@ -606,6 +606,7 @@ MODULES = {
         'on_image_change': {'type': 'str', 'default': 'fail', 'choices': ['fail', 'rebuild']},
         'force': {'type': 'bool', 'default': False},
         'data_lost': {'type': 'bool', 'default': False},
+        'allow_unprotected': {'type': 'bool', 'default': False},
         'stop_timeout': {'type': 'int'},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
@@ -862,6 +863,7 @@ MODULES = {
                 'on_image_change': {'type': 'str', 'choices': ['fail', 'rebuild']},
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
+                'allow_unprotected': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',
@@ -1002,6 +1004,7 @@ MODULES = {
                 'on_image_change': {'type': 'str', 'choices': ['fail', 'rebuild']},
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
+                'allow_unprotected': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',

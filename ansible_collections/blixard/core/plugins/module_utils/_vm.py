@@ -346,8 +346,7 @@ def _request(params, check_mode):
         "dry_run": check_mode,
         "force": params["force"],
     }
-    if params["data_lost"]:
-        request["data_lost"] = True
+    request.update({flag: True for flag in ("data_lost", "allow_unprotected") if params[flag]})
     if params.get("selector"):  # set by blixard_vms
         request["selector"] = params["selector"]
     if params["stop_timeout"] is not None:
@@ -545,7 +544,7 @@ _PAST_PARTICIPLES = {
     "delete": "deleted",
     "clone": "cloned",
     "rename": "renamed",
-    "move": "moved",
+    "move": "transferred",
 }
 
 
@@ -561,10 +560,11 @@ def _message(params, reply, result, check_mode, elapsed):
         absent = params["state"] == "absent"
         return "{0} is already {1}".format(name, "absent" if absent else "up to date")
     done = _summarize_actions(params["state"], reply)
+    done = done.replace("transferred", "transferred to tenant {0}".format(params["new_tenant"]))
     if check_mode:
         chosen = [candidate["node"] for candidate in result["nodes"] if candidate["verdict"] == "chosen"]
         return " on ".join(["{0} would be {1}".format(name, done), *chosen])
-    place = " on {0}".format(result["node"]) if result["node"] else ""
+    place = " on {0}".format(result["node"]) if result["node"] and "transferred" not in done else ""
     if not params["wait"]:
         return "{0} is being {1}{2}".format(name, done, place)
     text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, elapsed)

@@ -29,9 +29,8 @@ options:
       - V(running) is an alias of V(started).
       - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
         VM cannot be paused.
-      - V(restarted) shuts the guest down within O(stop_timeout), or immediately with O(force=true),
-        and starts it again. A stopped VM is started. This is the only state that is not idempotent,
-        so the task always reports a change.
+      - V(restarted) shuts the guest down and starts it again. A stopped VM is started. This is the
+        only state that is not idempotent, so the task always reports a change.
       - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
         shut down within O(stop_timeout), or immediately with O(force=true).
     type: str
@@ -268,10 +267,17 @@ options:
     type: bool
     default: false
     version_added: "0.17.0"
+  allow_unprotected:
+    description:
+      - Turn O(ha) on even if no other node has room for the VM's failover.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   stop_timeout:
     description: >-
-      Seconds to wait for a graceful shutdown before the guest is powered off. The default is set by
-      the node.
+      Seconds after which a guest that has not shut down is powered off. Without this option, the
+      guest gets the time that its node sets. V(stopped) and V(restarted) then fail and leave the
+      guest running, and V(absent) powers it off.
     type: int
   wait:
     description:
@@ -702,6 +708,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure

@@ -122,7 +122,7 @@ class Stop(Step):
             yield cls(vm, "shutdown")
 
     def run(self, cluster: Cluster, model: Model) -> None:
-        cluster.client.stop_vm(self.vm, force=self.how == "force")
+        cluster.client.stop_vm(self.vm, force=self.how == "force", timeout_seconds=60)
 
     def apply(self, model: Model) -> None:
         model.vms[self.vm].power = Power.STOPPED

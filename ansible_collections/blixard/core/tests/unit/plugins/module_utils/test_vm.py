@@ -148,7 +148,7 @@ def test_a_vm_is_moved_to_another_tenant_in_one_call(api, client):
     api.script(APPLY, reply(applied(True, vm(), actions=[action])))
     result = run(client, tenant="lab", new_tenant="acme")
     assert (api.of(APPLY)[0]["tenant"], api.of(APPLY)[0]["new_tenant"]) == ("lab", "acme")
-    assert result["msg"].startswith("web1 moved on demo1 in ")
+    assert result["msg"].startswith("web1 transferred to tenant acme in ")
 
 
 def test_a_started_vm_is_waited_for_and_reported(api, client):
