@@ -81,7 +81,7 @@ class Reason(StrEnum):
     FENCING_REQUIRED = "fencing_required"  # the caller must confirm that the host is off
     HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
     HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters
-    HA_NEEDS_ROOM = "ha_needs_room"  # no other node has the capacity for the VM's failover
+    HA_CANNOT_FAIL_OVER = "ha_cannot_fail_over"  # no other node has room, or the pool is unsafe
     HA_NEEDS_FENCING = "ha_needs_fencing"  # the node has no watchdog, and no BMC may power it off
     # The VM may fail over automatically, so its guest may run only while its node has a valid lease
     # and a running self-fencing service. One of the two is missing.

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DesiredState
 from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.migration.clone_placement import place_clone
@@ -114,6 +115,7 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
         return _plan(state, done)
     if new is not None:
         raise vms.name_in_use_error(new, "new_name")
+    _check_schedules_keep(state, old, desired.new_name)
     planned = _plan(state, replace(desired, new_name=""))
     body = planned.body or c.ChangeVm(uuid=old.uuid, expect_revision=old.revision, spec=old.spec)
     assert isinstance(body, c.ChangeVm)
@@ -130,17 +132,26 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
 
 
 def _schedule_warnings(state: ClusterState, change: c.ChangeVm) -> tuple[str, ...]:
-    """Warn about each backup schedule that a rename breaks, or else if the VM leaves its last."""
+    """Warn if the VM leaves its last backup schedule."""
     vm = state.vms[change.uuid]
-    renamed = replace(vm, name=change.new_name or vm.name)
-    broken = tuple(
-        f"backup schedule {name} selects the VM as {vm.name}, and does not back it up after the "
-        f"rename: replace {vm.name} with {renamed.name} in the schedule"
-        for name, schedule in sorted(state.schedules.items())
-        if schedule.covers(vm) and not schedule.covers(renamed)
-    )
-    changed = replace(renamed, spec=change.spec, tenant=change.tenant or vm.tenant)
-    return broken or vm_change_warnings(state, vm, changed)
+    name, tenant = change.new_name or vm.name, change.tenant or vm.tenant
+    return vm_change_warnings(state, vm, replace(vm, name=name, spec=change.spec, tenant=tenant))
+
+
+def _check_schedules_keep(state: ClusterState, vm: VmRecord, new_name: str) -> None:
+    """Refuse a rename that takes a VM out of a backup schedule.
+
+    The schedule cannot follow the VM, because its name may be meant for a successor.
+    """
+    renamed = replace(vm, name=new_name)
+    for name, schedule in sorted(state.schedules.items()):
+        if schedule.covers(vm) and not schedule.covers(renamed):
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"backup schedule {name} selects the VM as {vm.name}, and would not back it up "
+                f"after the rename: first add {new_name} to the schedule, or remove {vm.name}",
+                field="new_name",
+            )
 
 
 def _forward_warnings(state: ClusterState, change: c.ChangeVm) -> tuple[str, ...]:

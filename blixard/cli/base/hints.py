@@ -138,7 +138,7 @@ _BY_REASON: dict[str, str] = {
         f"{_DATA_LOST}"
     ),
     Reason.NO_DIRECT_PATH: "blixard cluster status lists the nodes without a direct TCP path",
-    Reason.HA_NEEDS_ROOM: "--allow-unprotected accepts that the VM cannot fail over yet",
+    Reason.HA_CANNOT_FAIL_OVER: "--allow-unprotected accepts that the VM cannot fail over yet",
     Reason.FORCE_REQUIRED: "--force overrides this check",
     Reason.OFFLINE_ONLY: (
         "blixard vm migrate {vm} --offline shuts the VM down, migrates it and starts it again"

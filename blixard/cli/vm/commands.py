@@ -47,7 +47,8 @@ AllowUnprotected = Annotated[
     bool,
     typer.Option(
         "--allow-unprotected",
-        help="Turn high availability on even if no other node has room for the VM's failover.",
+        help="Turn high availability on even if the VM cannot fail over, for lack of room or "
+        "of a safe pool.",
     ),
 ]
 

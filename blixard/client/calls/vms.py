@@ -54,7 +54,7 @@ class VmCalls(Calls):
         `return_vms` migrates the VM back. The daemon fills empty fields of `spec` with presets for
         the guest OS (`spec.os`) and for `spec.ha`, except for the fields that `given` names.
 
-        :param allow_unprotected: turn high availability on even without room for a failover.
+        :param allow_unprotected: turn high availability on even if the VM cannot fail over.
         """
         request = r.CreateVmRequest(
             spec=spec,
@@ -92,7 +92,7 @@ class VmCalls(Calls):
         :param add_labels: labels to set, without changing the VM's other labels.
         :param remove_labels: the keys of labels to remove.
         :param backups_from: the former tenant whose backups and old disks follow the VM.
-        :param allow_unprotected: turn high availability on even without room for a failover.
+        :param allow_unprotected: turn high availability on even if the VM cannot fail over.
         """
         request = r.UpdateVmRequest(
             spec=spec,
@@ -145,7 +145,7 @@ class VmCalls(Calls):
         :param remove_labels: the keys of labels to remove.
         :param backups_from: the former tenant whose backups and old disks follow the VM.
         :param selector: fail if the VM exists and has one of these labels with another value.
-        :param allow_unprotected: turn high availability on even without room for a failover.
+        :param allow_unprotected: turn high availability on even if the VM cannot fail over.
         """
         request = r.ApplyVmRequest(
             spec=spec,

@@ -18,7 +18,7 @@ class CreateVmRequest(Value, frozen=True):
 
     `given` names the fields of `spec` that the caller left empty on purpose. The defaults for
     `spec.os` and `spec.ha` do not apply to these fields. `allow_unprotected` turns high
-    availability on even if no other node has room for the VM.
+    availability on even if the VM cannot fail over, for lack of room or of a safe pool.
     """
 
     spec: VmSpec = VmSpec()

@@ -186,7 +186,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     # A clone may leave this node, and a lack of room must not prevent a restore.
     is_exempt = desired.allow_unprotected or desired.clone_of or desired.has_saved_spec
     if spec.ha is HaMode.RESTART and not is_exempt:
-        ha_checks.check_failover_room(state, record)
+        ha_checks.check_protectable(state, record)
     body = c.CreateVm(
         vm=record,
         volumes=media.new_volumes,

@@ -13,6 +13,7 @@ from blixard.state.ha import requirements
 from blixard.state.ha.pool_reservation import has_room_for_failover
 from blixard.state.placement.capacity import free_capacity
 from blixard.state.pools.disks import is_shared
+from blixard.state.pools.failover import unsafe_pool_reason
 
 
 def with_crash_restart(spec: VmSpec, given: frozenset[str]) -> VmSpec:
@@ -80,13 +81,20 @@ def check_cluster(state: ClusterState, node: str) -> None:
             raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="spec.ha", reason=reason)
 
 
-def check_failover_room(state: ClusterState, vm: VmRecord) -> None:
-    """Check that another node has room for a VM that is getting high availability."""
+def check_protectable(state: ClusterState, vm: VmRecord) -> None:
+    """Check that a VM that is getting high availability has a safe pool, and room elsewhere."""
+    if reason := unsafe_pool_reason(state, vm.spec, vm.node):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{reason}. Or set allow_unprotected",
+            field="spec.ha",
+            reason=Reason.HA_CANNOT_FAIL_OVER,
+        )
     if not has_room_for_failover(state, vm, free_capacity(state)):
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
             f"no other node that may run VM {vm.name} has the memory and vCPUs for it if node "
             f"{vm.node} fails: make room, or set allow_unprotected",
             field="spec.ha",
-            reason=Reason.HA_NEEDS_ROOM,
+            reason=Reason.HA_CANNOT_FAIL_OVER,
         )

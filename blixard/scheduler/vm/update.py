@@ -90,7 +90,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `selector`: labels for which an existing VM must not have other values.
     - `may_move_volumes`: the caller first moves the volumes that `moves_before` returns.
     - `distrusts_report`: request a start even if the guest was last reported as running.
-    - `allow_unprotected`: turn high availability on even without room for a failover.
+    - `allow_unprotected`: turn high availability on even if the VM cannot fail over.
     """
 
     spec: VmSpec
@@ -312,7 +312,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         ha_checks.check_cluster(state, record.node)
         if not desired.allow_unprotected:
-            ha_checks.check_failover_room(state, replace(record, spec=spec))
+            ha_checks.check_protectable(state, replace(record, spec=spec))
     path_warnings: tuple[str, ...] = ()
     if spec.protect.copies > record.spec.protect.copies:
         path_warnings = check_replication(state, record.node, spec.protect.copies)

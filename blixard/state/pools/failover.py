@@ -90,16 +90,23 @@ def arming_blocker(state: ClusterState, vm: VmRecord) -> str:
     return "no other node can use the VM's disks on shared pools yet"
 
 
+def unsafe_pool_reason(state: ClusterState, spec: VmSpec, node: str) -> str:
+    """Return why the pool of a VM's root disk is known to rule out its failover, or ''."""
+    if (pool := state.pools.get(spec.pool)) is None:
+        return ""
+    fencing, reason = verdict(pool, node)
+    if fencing is not PoolFencing.UNSAFE:
+        return ""
+    return f"the VM cannot fail over, because pool {spec.pool} is unsafe on node {node}: {reason}"
+
+
 def ha_warnings(state: ClusterState, spec: VmSpec, node: str) -> tuple[str, ...]:
     """Return the warnings for a request that gives a VM high availability on a shared pool."""
     pool = state.pools.get(spec.pool)
     if pool is None or not pool.spec.shared or spec.ha is not HaMode.RESTART:
         return ()
-    fencing, reason = verdict(pool, node)
-    if fencing is PoolFencing.UNSAFE:
-        return (
-            f"the VM cannot fail over, because pool {spec.pool} is unsafe on node {node}: {reason}",
-        )
+    if reason := unsafe_pool_reason(state, spec, node):
+        return (reason,)
     if not is_remote(mount_of(pool, node)):
         return ()
     return (

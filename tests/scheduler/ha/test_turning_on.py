@@ -18,6 +18,7 @@ from blixard.state.feature_levels import with_level
 from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 from blixard.state.vm import crashes
 from tests.support.clusters.ha_model import GUEST_MEMORY_MIB, HaCluster
+from tests.support.storage.pools import NFS3, with_safe_fencing
 
 HA = {"ha": HaMode.RESTART, "protect": Protect(copies=1, every_seconds=60)}
 
@@ -83,14 +84,25 @@ def test_the_upgrade_restarts_only_later_crashes() -> None:
 @pytest.mark.parametrize("on_pool", [False, True])
 def test_a_vm_needs_room_next_to_the_other_vms_of_its_host(on_pool: bool) -> None:
     cluster = HaCluster()
-    add_plain_vm(cluster, "full", "n3", GUEST_MEMORY_MIB)
-    add_plain_vm(cluster, "other", "n2", GUEST_MEMORY_MIB - 1536)
+    add_plain_vm(cluster, "full", "n3", GUEST_MEMORY_MIB - 200)
+    add_plain_vm(cluster, "other", "n2", GUEST_MEMORY_MIB - 2000)
     (cluster.add_pool_vm if on_pool else cluster.add_vm)(memory_mib=1024)
     ha = {"ha": HaMode.RESTART, "pool": "nas"} if on_pool else HA
-    assert planned(cluster, "new", memory_mib=512, **ha).ha is HaMode.RESTART
-    add_plain_vm(cluster, "plain", "n1", 513)
-    for name, fields in (("new", {"memory_mib": 513, **ha}), ("plain", HA)):
+    assert planned(cluster, "new", memory_mib=500, **ha).ha is HaMode.RESTART
+    add_plain_vm(cluster, "plain", "n1", 900)
+    for name, fields in (("new", {"memory_mib": 900, **ha}), ("plain", HA)):
         with pytest.raises(BlixardError) as caught:
             planned(cluster, name, **fields)
-        assert caught.value.reason == Reason.HA_NEEDS_ROOM
+        assert caught.value.reason == Reason.HA_CANNOT_FAIL_OVER
         assert planned(cluster, name, allow=True, **fields).ha is HaMode.RESTART
+
+
+def test_a_vm_needs_a_safe_pool() -> None:
+    cluster = HaCluster()
+    cluster.add_pool_vm()
+    pools = cluster.state.pools
+    unsafe = pools.insert("nas", with_safe_fencing(pools["nas"], NFS3))
+    cluster.state = replace(cluster.state, pools=unsafe)
+    with pytest.raises(BlixardError, match="pool nas is unsafe .* allow_unprotected"):
+        planned(cluster, "new", ha=HaMode.RESTART, pool="nas")
+    assert planned(cluster, "new", allow=True, ha=HaMode.RESTART, pool="nas").ha is HaMode.RESTART

@@ -216,12 +216,15 @@ async def test_resuming_a_guest_that_its_host_paused_warns(node: InProcessNode) 
     assert "pauses again" in warning and "not arriving" in warning
 
 
-async def test_a_rename_warns_about_the_schedules_that_lose_the_vm(node: InProcessNode) -> None:
+async def test_a_rename_is_refused_until_the_schedules_keep_the_vm(node: InProcessNode) -> None:
     named = BackupScheduleSpec(name="named", vms=("web1",), every_seconds=600, paused=True)
     for spec in (named, replace(named, name="all", vms=(), all_vms=True)):
         await node.call(
             "BackupScheduleService/SetBackupSchedule", r.SetBackupScheduleRequest(spec=spec)
         )
-    reply = await node.call("VmService/RenameVm", r.RenameVmRequest(name="web1", new_name="web2"))
-    (warning,) = reply.warnings
-    assert "backup schedule named" in warning
+    rename = r.RenameVmRequest(name="web1", new_name="web2")
+    with pytest.raises(BlixardError, match="backup schedule named .* first add web2"):
+        await node.call("VmService/RenameVm", rename)
+    both = r.SetBackupScheduleRequest(spec=replace(named, vms=("web1", "web2")))
+    await node.call("BackupScheduleService/SetBackupSchedule", both)
+    assert not (await node.call("VmService/RenameVm", rename)).warnings

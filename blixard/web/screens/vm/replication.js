@@ -37,8 +37,8 @@ function settingsOf({ protect, ha = "none", max_loss_seconds = 0 }) {
 
 /** @param {{value: boolean, onChange: (value: boolean) => void}} props */
 function AllowUnprotected(props) {
-  const hint = "The VM is unprotected until another host has the memory and CPUs for it.";
-  return html`<${Checkbox} label="Even without room for a failover" name="allow_unprotected" hint=${hint} ...${props} />`;
+  const hint = "The VM is unprotected until another host has room for it, and its pool is safe for failover.";
+  return html`<${Checkbox} label="Even if the VM cannot fail over yet" name="allow_unprotected" hint=${hint} ...${props} />`;
 }
 
 /**

@@ -88,8 +88,7 @@ def replica_is_old(cluster: HaCluster, options: Options) -> str:
     with _slow_links(cluster):
         before = _sent_bytes(host)
         host.kill("qemu-system", resent.uuid)  # a killed QEMU loses its dirty bitmaps
-        wait_for(lambda: cluster.client.vm(resent.name).status.state is VmState.FAILED, "it fails")
-        cluster.client.start_vm(resent.name)
+        wait_for(lambda: cluster.client.vm(resent.name).status.crash_restarts, "it restarts")
         wait_for(lambda: _sent_bytes(host) - before > 4 << 20, "it is sent", poll_seconds=0.2)
         cluster.lab("kill", VICTIM)
     (first,) = cluster.wait_failover([resent])

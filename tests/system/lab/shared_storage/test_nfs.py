@@ -37,7 +37,9 @@ def cluster(lab: NfsCluster) -> NfsCluster:
 
 def start_ha_guest(cluster: NfsCluster, pool: str) -> Vm:
     vm = cluster.start_guest(pool)
-    cluster.client.update_vm(VmSpec(name=vm.spec.name, ha=HaMode.RESTART), update_mask=["ha"])
+    cluster.client.update_vm(
+        VmSpec(name=vm.spec.name, ha=HaMode.RESTART), update_mask=["ha"], allow_unprotected=True
+    )
     return vm
 
 

@@ -50,7 +50,9 @@ def test_snapshots_follow_a_migration(cluster: KernelCluster) -> None:
 def test_a_vm_is_not_armed_and_a_manual_failover_loses_no_write(cluster: KernelCluster) -> None:
     client, vm = cluster.client, cluster.start_guest(POOL)
     name = vm.spec.name
-    client.update_vm(VmSpec(name=name, ha=HaMode.RESTART), update_mask=["ha"])
+    client.update_vm(
+        VmSpec(name=name, ha=HaMode.RESTART), update_mask=["ha"], allow_unprotected=True
+    )
     assert {node.fencing for node in client.pool(POOL).nodes} == {PoolFencing.UNSAFE}
     status = cluster.ha_status(vm)
     assert (status.state, status.armed) == (HaState.UNPROTECTED, False)

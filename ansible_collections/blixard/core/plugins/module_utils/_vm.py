@@ -115,7 +115,7 @@ def _ensure_settings(client, params, check_mode):
     if "create" in reply["actions"] and params["ssh_keys"] and params["nics"] is None:
         warnings.append("SSH cannot reach {0} on the default network, user: choose nat or a bridge in nics".format(name))
     result = _result(name, dict(reply, warnings=[*reply.get("warnings", ()), *warnings]))
-    if params["new_name"] and not check_mode:
+    if params["new_name"] and not (check_mode and "rename" in reply["actions"]):
         params = dict(params, name=params["new_name"])
         result["diff"]["after_header"] = "vm " + params["name"]
     console_line = ""
@@ -156,7 +156,8 @@ def _require_started(client, params, check_mode):
     vm = find(client, params["name"]) or (params["new_name"] and find(client, params["new_name"]))
     if vm and vm["power"] != "stopped":
         return []
-    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(params["name"])
+    name = vm["spec"]["name"] if vm else params["name"]
+    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(name)
     if check_mode:
         return [message + ", unless an earlier task starts the VM"]
     raise ApiError("failed_precondition", message, field="wait_for")

@@ -269,7 +269,7 @@ options:
     version_added: "0.17.0"
   allow_unprotected:
     description:
-      - Turn O(ha) on even if no other node has room for the VM's failover.
+      - Turn O(ha) on even if the VM cannot fail over, for lack of room or of a safe pool.
     type: bool
     default: false
     version_added: "0.20.0"

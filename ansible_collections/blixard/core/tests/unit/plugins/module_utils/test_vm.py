@@ -141,6 +141,8 @@ def test_a_rename_is_only_planned_in_check_mode(api, client):
     assert run(client, True, new_name="shop")["msg"] == "web1 would be renamed"
     api.script(APPLY, reply(applied(False, vm())))
     assert run(client, new_name="shop")["msg"] == "shop is already up to date"
+    api.script(APPLY, reply(applied(False, vm())))
+    assert run(client, True, new_name="shop")["msg"] == "shop is already up to date"
 
 
 def test_a_vm_is_moved_to_another_tenant_in_one_call(api, client):
