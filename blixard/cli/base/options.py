@@ -138,8 +138,8 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
             resolved = dict(arguments)
             if definition.resolve_arguments is not None:
                 run_command(settings, definition.resolve_arguments, {"arguments": resolved})
-            is_needless = not resolved.get(definition.prompt_if, True)
-            confirm(_format_prompt(definition.prompt, resolved), yes=is_needless)
+            if resolved.get(definition.prompt_if, True):
+                confirm(_format_prompt(definition.prompt, resolved), yes=False)
             arguments = {name: resolved[name] for name in arguments}
     for warning in pairs.warnings(given):
         sys.stderr.write(f"blixard: warning: {warning}\n")
@@ -148,7 +148,7 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
 
 def _format_prompt(prompt: str, arguments: Mapping[str, Any]) -> str:
     texts = {
-        name: ", ".join(value) if isinstance(value, list) else value
+        name: ", ".join(map(str, value)) if isinstance(value, list) else value
         for name, value in arguments.items()
     }
     tenant = arguments.get("if_tenant")

@@ -103,6 +103,6 @@ def test_a_vm_needs_a_safe_pool() -> None:
     pools = cluster.state.pools
     unsafe = pools.insert("nas", with_safe_fencing(pools["nas"], NFS3))
     cluster.state = replace(cluster.state, pools=unsafe)
-    with pytest.raises(BlixardError, match="pool nas is unsafe .* allow_unprotected"):
+    with pytest.raises(BlixardError, match=r"pool nas is unsafe .* allow_unprotected"):
         planned(cluster, "new", ha=HaMode.RESTART, pool="nas")
     assert planned(cluster, "new", allow=True, ha=HaMode.RESTART, pool="nas").ha is HaMode.RESTART

@@ -223,7 +223,7 @@ async def test_a_rename_is_refused_until_the_schedules_keep_the_vm(node: InProce
             "BackupScheduleService/SetBackupSchedule", r.SetBackupScheduleRequest(spec=spec)
         )
     rename = r.RenameVmRequest(name="web1", new_name="web2")
-    with pytest.raises(BlixardError, match="backup schedule named .* first add web2"):
+    with pytest.raises(BlixardError, match=r"backup schedule named .* first add web2"):
         await node.call("VmService/RenameVm", rename)
     both = r.SetBackupScheduleRequest(spec=replace(named, vms=("web1", "web2")))
     await node.call("BackupScheduleService/SetBackupSchedule", both)

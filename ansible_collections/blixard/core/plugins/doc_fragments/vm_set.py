@@ -292,7 +292,7 @@ options:
         version_added: 0.17.0
       allow_unprotected: &id017
         description:
-          - Turn O(vms[].ha) on even if no other node has room for the VM's failover.
+          - Turn O(vms[].ha) on even if the VM cannot fail over, for lack of room or of a safe pool.
           - The default is V(false).
         type: bool
         version_added: 0.20.0
