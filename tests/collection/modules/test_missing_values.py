@@ -159,6 +159,7 @@ def test_every_optional_option_is_classified(module: str) -> None:
                     "state",
                     "force",
                     "data_lost",
+                    "allow_unprotected",
                     "on_image_change",
                 }
         paths = {path for path in paths if "." not in path}
