@@ -15,6 +15,12 @@ from blixard.aiokit.pacing import current_pacer
 
 PROBE_SECONDS = 0.1
 """The pause between two probes, and the wait after which the cause of a delay is sampled."""
+IDLE_PAUSE_SECONDS = 0.3
+"""The pause while the process is idle, in which case probes would be much of its work.
+
+A stall that begins during a pause is measured without the rest of that pause.
+"""
+_IDLE_CPU_SHARE = 0.1
 
 NOT_SCHEDULED = "the host did not run the daemon (overload, swapping or a suspension)"
 
@@ -48,6 +54,7 @@ class StallDetector:
         self._samples: list[tuple[str, str]] = []
         self._answered_at, self._cpu_at = time.monotonic(), time.process_time()
         self._collections = _full_collections()
+        self._pause_seconds = PROBE_SECONDS
         self._thread = threading.Thread(target=self._run, name="stall detector", daemon=True)
         self._thread.start()
 
@@ -58,7 +65,7 @@ class StallDetector:
         self._thread.join()
 
     def _run(self) -> None:
-        while not self._closed.wait(PROBE_SECONDS):
+        while not self._closed.wait(self._pause_seconds):
             self._answered.clear()
             self._samples = []
             self._loop.call_soon_threadsafe(self._answer)
@@ -79,7 +86,9 @@ class StallDetector:
 
     def _answer(self) -> None:
         now, cpu, collections = time.monotonic(), time.process_time(), _full_collections()
-        stall = Stall(max(0.0, now - self._answered_at - PROBE_SECONDS), cpu - self._cpu_at)
+        stall = Stall(max(0.0, now - self._answered_at - self._pause_seconds), cpu - self._cpu_at)
+        is_idle = stall.cpu_seconds + stall.seconds < _IDLE_CPU_SHARE * self._pause_seconds
+        self._pause_seconds = IDLE_PAUSE_SECONDS if is_idle else PROBE_SECONDS
         if stall.seconds > PROBE_SECONDS:
             stall = explain(stall, self._samples.copy(), collected=collections > self._collections)
         self._answered_at, self._cpu_at, self._collections = now, cpu, collections

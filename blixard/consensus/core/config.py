@@ -19,6 +19,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     :param election_tick: minimum election timeout. The actual timeout is random, up to twice this
         value.
     :param heartbeat_tick: heartbeat interval; must be less than ``election_tick``.
+    :param idle_heartbeat_tick: a longer heartbeat interval, which applies while all nodes have the
+        whole log and have answered the last heartbeat.
     :param applied: the state machine's applied index at startup.
     :param max_size_per_message: size limit for the entries in one APP (AppendEntries) message. One
         entry is always allowed.
@@ -45,6 +47,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     random: Callable[[int], int]
     election_tick: int = 10
     heartbeat_tick: int = 1
+    idle_heartbeat_tick: int = 0
     applied: int = 0
     max_size_per_message: int = 1 << 20
     max_committed_size_per_ready: int = 4 << 20
@@ -66,6 +69,12 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
                 f"{self.heartbeat_tick} must be from 1 to election_tick - 1 "
                 f"({self.election_tick - 1}), so that a single lost heartbeat does not trigger an "
                 "election",
+            )
+        if 2 * self.idle_heartbeat_tick > self.election_tick:
+            raise invalid(
+                "idle_heartbeat_tick",
+                f"{self.idle_heartbeat_tick} must be at most half of election_tick, so that a lost "
+                "heartbeat can be repeated in time",
             )
         for field in ("max_inflight_messages", "max_inflight_bytes", "max_uncommitted_size"):
             if getattr(self, field) < 1:

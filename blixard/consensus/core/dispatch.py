@@ -179,6 +179,16 @@ def _tick_leader(raft: Raft) -> None:
             # The leadership transfer has timed out. Abort it and continue as leader.
             raft.lead_transferee = NO_NODE
             membership.leave_joint_when_due(raft)
-    if raft.heartbeat_elapsed >= raft.config.heartbeat_tick:
-        raft.heartbeat_elapsed = 0
+    if raft.heartbeat_elapsed >= raft.config.heartbeat_tick and not _may_stay_silent(raft):
         outbound.broadcast_heartbeat(raft)
+
+
+def _may_stay_silent(raft: Raft) -> bool:
+    """Return whether the next heartbeat would repeat nothing that may have been lost."""
+    if raft.heartbeat_elapsed >= raft.config.idle_heartbeat_tick or raft.reads.heartbeat_context:
+        return False
+    last_index = raft.log.last_index()
+    return all(
+        progress.match == last_index and not progress.owes_heartbeat_response
+        for _, progress in raft.tracker.others
+    )

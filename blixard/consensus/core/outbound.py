@@ -72,6 +72,7 @@ def _send_snapshot(raft: Raft, node: int, progress: Progress) -> bool:
 
 def broadcast_heartbeat(raft: Raft) -> None:
     """Send each node a heartbeat, with the number of the latest pending ReadIndex round, if any."""
+    raft.heartbeat_elapsed = 0
     context = raft.reads.heartbeat_context
     committed = raft.log.committed
     for node, progress in raft.tracker.others:
@@ -81,7 +82,7 @@ def broadcast_heartbeat(raft: Raft) -> None:
         raft.messages.append(
             Message(_HEARTBEAT, node, raft.id, raft.term, commit=commit, context=context)
         )
-        progress.sent_commit = commit
+        progress.sent_commit, progress.owes_heartbeat_response = commit, True
 
 
 def send_timeout_now(raft: Raft, node: int) -> None:

@@ -73,6 +73,7 @@ class Progress:
         "learner",
         "match",
         "next",
+        "owes_heartbeat_response",
         "pending_snapshot",
         "previously_active",
         "recent_active",
@@ -86,6 +87,7 @@ class Progress:
         # A new node has had no chance to respond yet, so it counts as active.
         self.recent_active = True
         self.previously_active = False
+        self.owes_heartbeat_response = False
         self.match = 0
         self.next = next_index
         self.sent_commit = 0

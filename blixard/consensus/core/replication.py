@@ -79,7 +79,7 @@ def handle_heartbeat_response(raft: Raft, message: Message) -> None:
     progress = raft.tracker.progress.get(message.sender)
     if progress is None:
         return
-    progress.recent_active = True
+    progress.recent_active, progress.owes_heartbeat_response = True, False
     # In-flight messages may have been lost, so allow another probe.
     progress.flow_paused = False
     if progress.match < raft.log.last_index() or progress.state is _PROBE:

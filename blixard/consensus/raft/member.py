@@ -232,6 +232,7 @@ def _core_config(store: Store, options: Options, random: Callable[[int], int]) -
         id=store.identity.node_id,
         random=random,
         election_tick=options.election_ticks,
+        idle_heartbeat_tick=options.election_ticks // 3,
         applied=newest.meta.index if newest is not None else 0,
         max_size_per_message=options.message_bytes,
         max_committed_size_per_ready=options.apply_bytes,

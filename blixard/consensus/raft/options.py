@@ -12,7 +12,10 @@ class Options:
     """Timings and limits on memory and disk use. Each limit is an upper bound, not a target."""
 
     tick_seconds: float = 0.1
-    """Duration of one tick of the core's clock, which is also the heartbeat interval."""
+    """Duration of one tick of the core's clock, which is also the heartbeat interval.
+
+    While the cluster is idle and healthy, that interval is a third of the election timeout.
+    """
 
     election_ticks: int = 10
     """Minimum election timeout in ticks. The actual timeout is random, up to twice this value."""
