@@ -27,6 +27,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.network.usage import networks_on, unavailable_reason
 from blixard.state.nodes.health import unhealthy_reason
+from blixard.state.nodes.links import is_cut, migration_link_blocker
 from blixard.state.placement import capacity
 from blixard.state.pools.disks import space_blocker
 from blixard.state.pools.replicas import main_pool, replica_pool, replica_pool_blocker
@@ -43,6 +44,7 @@ class _Rank(NamedTuple):
     """Sort key of a candidate replica node; the lowest is the best."""
 
     unsuitable: bool
+    link_is_down: bool
     cannot_fail_over: bool
     in_vm_zone: bool
     in_replica_zone: bool
@@ -117,7 +119,7 @@ def _unchanged_replica_nodes(state: ClusterState, vm: VmRecord, now_ms: int) -> 
         return []
     if len(domains) <= len(nodes) and not _has_one_zone(state):
         return []
-    if any(is_poor_failover_target(state, vm, node) for node in nodes):
+    if any(is_poor_failover_target(state, vm, n) or _is_link_down(state, vm, n) for n in nodes):
         return []
     return [] if any(_replica_node_blocker(state, vm, node, 0, now_ms) for node in nodes) else nodes
 
@@ -135,6 +137,7 @@ def _best_replica_nodes(
             continue
         ranks[node] = _Rank(
             unsuitable=unfit,
+            link_is_down=_is_link_down(state, vm, node),
             cannot_fail_over=is_poor_failover_target(state, vm, node),
             in_vm_zone=_failure_domain(state, node) == vm_domain,
             in_replica_zone=False,
@@ -160,6 +163,17 @@ def _best_replica_nodes(
             if node != chosen[-1]
         }
     return chosen
+
+
+def _is_link_down(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Return whether the VM's node cannot send to `node`, although both are up.
+
+    An existing replica is given up only after an update has failed too. If the link returns before
+    the new replica is complete, the existing replica stays.
+    """
+    if (replica := vm.standby_on(node)) is not None and replica.is_whole and not replica.fault:
+        return False
+    return is_cut(state, vm.node, node) or bool(migration_link_blocker(state, vm.node, node))
 
 
 def _replica_node_blocker(

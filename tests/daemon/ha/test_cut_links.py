@@ -53,3 +53,19 @@ async def test_voter_that_reaches_both_ends_of_a_cut_link_leads(cluster: Simulat
     kinds = {problem.kind for problem in (await cluster.client.problems()).problems}
     assert not kinds & {ProblemKind.NODE_UNREACHABLE, ProblemKind.HA_VM_DOWN}
     assert cluster.vm("web").node == "node2" and not cluster.vm("web").failover_ages_ms
+
+
+async def test_replica_behind_a_cut_link_moves_to_the_third_host(cluster: SimulatedCluster) -> None:
+    await cluster.add_vm("db", "--ha restart --copies 1", node="node2")
+    await cluster.until(lambda: cluster.vm("db").is_armed)
+    first = cluster.vm("db").kept_standbys[0].node
+    (third,) = {"node1", "node3"} - {first}
+    await cluster.client.transfer_leadership(third)
+    cluster.network.cut("node2", first)
+
+    def replica_nodes() -> list[str]:
+        nodes = [replica.node for replica in cluster.vm("db").kept_standbys if replica.is_whole]
+        assert nodes, "the old replica stays until the new one is complete"
+        return nodes
+
+    await cluster.until(lambda: replica_nodes() == [third])
