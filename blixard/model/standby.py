@@ -99,6 +99,8 @@ class StandbyRecord(Value, frozen=True):
     never an older checkpoint. `checkpoint` is '' until the replica is complete; until then
     `size_bytes` is the expected size.
 
+    :param taken_at_ms: the time of the checkpoint, or a later time at which the VM's node found the
+        disks unchanged.
     :param epoch: the epoch of the run permit under which the checkpoint was taken.
     :param volumes: the sorted UUIDs of the volumes in the replica.
     :param at_rest: '' if the guest was running at the checkpoint. Otherwise a copy of
@@ -155,7 +157,10 @@ class ReportStandbys(Value, frozen=True, tag="report_standbys"):
 
 
 class ReplicaAdvance(Value, frozen=True):
-    """A newer checkpoint of the replica on `node`, which the state lists at `old_checkpoint`."""
+    """A newer checkpoint of the replica on `node`, which the state lists at `old_checkpoint`.
+
+    If the disks are unchanged, the checkpoint is the same, and only its time is newer.
+    """
 
     uuid: str
     epoch: int

@@ -5,10 +5,12 @@ The guard is the service that freezes or kills a node's guests when the node's l
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Callable, Coroutine
+from typing import Any, Protocol
 
 from blixard.model.replicated.records import VmRecord
+
+SendLastChanges = Callable[[str], Coroutine[Any, Any, None]]
 
 
 class Fencing(Protocol):
@@ -23,6 +25,13 @@ class Fencing(Protocol):
 
     def watch_work(self, is_busy: Callable[[str], bool]) -> None:
         """Set the function that tells whether a loop is working on a VM's files."""
+        ...
+
+    def before_handover(self, send_last_changes: SendLastChanges) -> None:
+        """Set the function that saves a guest's last writes before the guest is killed.
+
+        It gets the VM's UUID, is cancelled at a deadline, and may raise BlixardError.
+        """
         ...
 
     def start_blocker(self, vm: VmRecord) -> str:
@@ -54,6 +63,9 @@ class NoFencing:
         return False
 
     def watch_work(self, is_busy: Callable[[str], bool]) -> None:
+        return None
+
+    def before_handover(self, send_last_changes: SendLastChanges) -> None:
         return None
 
     def start_blocker(self, vm: VmRecord) -> str:

@@ -87,9 +87,10 @@ async def _keep(ports: ReconcilePorts, replica: Replica, plan: OldDiskRecord) ->
     paths, pool = ports.pools.paths, guest_data.pool_of(ports.pools.paths, replica.directory)
     volumes = {uuid: plan.volumes.get(uuid, uuid) for uuid in point.volumes}
     names = {ROOT_DISK_KEY: ROOT, **volumes}
+    vm = ports.state().vms.get(plan.vm)
     origin = replace(
         origin,
-        data_at_ms=point.taken_at_ms,
+        data_at_ms=point.recovery_point_ms(None if vm is None else vm.standby_on(ports.node)),
         pools=dict.fromkeys(names.values(), pool),
         disk_bytes=point.disks[ROOT_DISK_KEY].size_bytes,
         is_damaged=is_damaged,

@@ -105,6 +105,15 @@ class ReplicaCheckpoint(Value, frozen=True):
             ages=UNSET if self.ages is UNSET else tuple(sorted(self.ages.items())),
         )
 
+    def recovery_point_ms(self, record: StandbyRecord | None) -> int:
+        """Return the last time at which the VM's disks are known to have had this content.
+
+        While the disks do not change, only the time in the replica's record advances.
+        """
+        if record is None or record.checkpoint != self.checkpoint:
+            return self.taken_at_ms
+        return max(self.taken_at_ms, record.taken_at_ms)
+
     @property
     def boot_file(self) -> str:
         """The name of the file with its boot state."""

@@ -7,6 +7,9 @@ another job, such as a backup, needs the VM's disks, the sender just closes the 
 If the replica node has an earlier copy of a disk that needs a full transfer, the sender sends an
 `Offer` in place of each piece. The answer is `Missing`, and a piece with only those blocks follows.
 
+If the disks are still as in the replica, the sender sends `Unchanged` in place of a plan. The
+answer is `Stored`, and neither node writes anything.
+
 Older versions ignore additional fields at the end of a message, so a new field needs a default.
 
 A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
@@ -72,6 +75,10 @@ class Plan(_Message, frozen=True):
     extents: dict[str, list[Extent]]
 
 
+class Unchanged(_Message, frozen=True):
+    """The replica's complete checkpoint is still up to date. Never sent before level 24."""
+
+
 class Offer(_Message, frozen=True):
     """The extents of a piece, and the checksums of its non-zero blocks by offset."""
 
@@ -108,7 +115,7 @@ class Failed(_Message, frozen=True):
     reason: str = ""
 
 
-Message = Has | Plan | Piece | Offer | Missing | End | Stored | Failed
+Message = Has | Plan | Unchanged | Piece | Offer | Missing | End | Stored | Failed
 Expected = TypeVar("Expected", bound=Message)
 _decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
@@ -137,7 +144,8 @@ class ReplicationConnection:
             `timeout_seconds`.
         """
         encode = partial(msgspec.msgpack.encode, message)
-        head = await in_thread(encode) if isinstance(message, Has | Plan) else encode()
+        is_long = isinstance(message, Plan) or (isinstance(message, Has) and message.owed)
+        head = await in_thread(encode) if is_long else encode()
         loop = asyncio.get_running_loop()
         try:
             for part in (_LENGTHS.pack(len(head), len(body)) + head, body):

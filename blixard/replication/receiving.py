@@ -37,6 +37,7 @@ from blixard.replication.protocol import (
     Plan,
     ReplicationConnection,
     Stored,
+    Unchanged,
 )
 from blixard.replication.replica import CheckpointWriter, Replica
 from blixard.replication.store import ReplicaStore
@@ -72,9 +73,12 @@ async def receive(
             base_paths = {**old_disks} | {
                 key: replica.directory / disk.file for key, disk in previous.items()
             }
-            plan, boot_state = await _request_plan(
-                connection, replica, usable_index, epoch, frozenset(base_paths)
+            answer = await _request_plan(
+                connection, store, replica, usable_index, epoch, bases=frozenset(base_paths)
             )
+            if answer is None:
+                return
+            plan, boot_state = answer
             if usable_index is not replica.index:
                 # Discard an unusable replica only after the plan has arrived, because the replica
                 # may be the last copy of the VM's data. The plan shows that the sender has intact
@@ -85,9 +89,7 @@ async def receive(
                 await _receive_checkpoint(
                     connection, replica, plan, boot_state, bases=bases, check_permit=check_permit
                 )
-                stored = await in_thread(
-                    lambda: Stored(replica.size_bytes(), store.full_read_reason(replica))
-                )
+                stored = await in_thread(partial(_describe, store, replica))
             await connection.send(stored, timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
             await _merge_if_due(store, replica)
     except ConnectionLostError as error:
@@ -118,19 +120,30 @@ async def _load_index(store: ReplicaStore, replica: Replica, epoch: int) -> Repl
 
 async def _request_plan(
     connection: ReplicationConnection,
+    store: ReplicaStore,
     replica: Replica,
     index: ReplicaIndex,
     epoch: int,
+    *,
     bases: frozenset[str],
-) -> tuple[Plan, bytes]:
-    """Tell the sender what this node already has. Return the sender's plan and boot state."""
-    size = 0 if index.whole is None else await in_thread(replica.size_bytes)
+) -> tuple[Plan, bytes] | None:
+    """Tell the sender what this node already has. Return the sender's plan and boot state.
+
+    Returns None if the replica is up to date.
+    """
+    stored = None if index.whole is None else await in_thread(partial(_describe, store, replica))
+    size = 0 if stored is None else stored.size_bytes
     missing = {} if index.arriving is None else index.arriving.owed
     await connection.send(
         Has(index.whole, size, index.newest, missing, bases),
         timeout_seconds=RECEIVE_TIMEOUT_SECONDS,
     )
-    plan, boot_state = await connection.expect(Plan, timeout_seconds=PLAN_TIMEOUT_SECONDS)
+    plan, boot_state = await connection.receive(timeout_seconds=PLAN_TIMEOUT_SECONDS)
+    if isinstance(plan, Unchanged) and stored is not None:
+        await connection.send(stored, timeout_seconds=RECEIVE_TIMEOUT_SECONDS)
+        return None
+    if not isinstance(plan, Plan):
+        raise connection.protocol_error()
     point = plan.point
     has_state = index.newest is not None and index.newest.boot == point.boot
     if (
@@ -142,6 +155,11 @@ async def _request_plan(
     if not has_state and await in_thread(partial(boot.digest, bytes(boot_state))) != point.boot:
         raise _corrupt_data_error(connection)
     return plan, bytes(boot_state)
+
+
+def _describe(store: ReplicaStore, replica: Replica) -> Stored:
+    """Blocking."""
+    return Stored(replica.size_bytes(), store.full_read_reason(replica))
 
 
 async def _receive_checkpoint(

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from msgspec import UnsetType
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -36,7 +36,7 @@ from blixard.replication import boot, pieces
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.offering import Offers, disks_to_offer
 from blixard.replication.pieces import PIECE_BYTES, Piece
-from blixard.replication.protocol import End, Has, Plan, ReplicationConnection
+from blixard.replication.protocol import End, Has, Plan, ReplicationConnection, Stored, Unchanged
 from blixard.state.vm.firmware_state import (
     missing_parts,
     require_firmware,
@@ -66,14 +66,17 @@ The limit on a piece's size is not enough, because an all-zero extent carries no
 
 
 class Sent(NamedTuple):
-    """The result of a transfer. Each field is '' if it does not apply.
+    """The result of a transfer. Each text is '' if it does not apply.
 
     :param freeze_problem: the problem with freezing the guest's file systems.
     :param full_read_reason: why a failover would read the whole replica before the start.
+    :param unchanged_at_ms: a time at which the disks were still as in the replica; 0 if a
+        checkpoint was sent.
     """
 
     freeze_problem: str
     full_read_reason: str
+    unchanged_at_ms: int = 0
 
 
 def disks_by_key(export: CheckpointExport) -> dict[str, DiskReader]:
@@ -100,6 +103,7 @@ async def send(
     on_progress: Callable[[int], None],
     before_checkpoint: Callable[[ReplicaCheckpoint | None], Awaitable[None]],
     mark: MarkDisks,
+    may_skip: bool = False,
 ) -> Sent:
     """Take a checkpoint and bring the replica up to date with it.
 
@@ -109,6 +113,7 @@ async def send(
     :param before_checkpoint: awaited with the complete checkpoint that the transfer would replace.
         An error ends the transfer.
     :param mark: awaited before any data is sent.
+    :param may_skip: whether to take no checkpoint if the disks are still as in the replica.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
@@ -123,6 +128,11 @@ async def send(
         while True:
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
             await before_checkpoint(replica_state.whole)
+            # A freeze makes the guest write its cached changes, which no bitmap shows yet.
+            if may_skip and not quiesce and await _is_up_to_date(backend, vm, replica_state):
+                await connection.send(Unchanged(), timeout_seconds=STALL_SECONDS)
+                stored = await _confirmation(connection, reply, STALL_SECONDS)
+                return Sent("", stored.full_read_reason, unchanged_at_ms=began_ms)
             async with backend.checkpoint(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as export:
@@ -146,18 +156,48 @@ async def send(
                 )
                 await _run_until_interrupted(work, reply, export.stop_requested)
             break
-        done, _ = await asyncio.wait([reply], timeout=SYNC_SECONDS)
-        if not done:
-            raise BlixardError(
-                Code.UNAVAILABLE, f"{connection.peer} did not confirm that it stored the replica"
-            )
-        on_replica_state(plan.point, reply.result().size_bytes)
+        stored = await _confirmation(connection, reply, SYNC_SECONDS)
+        on_replica_state(plan.point, stored.size_bytes)
     finally:
         await cancel_all(reply)
     problem = export.freeze_problem
     if quiesce and not export.quiesced:
         problem = f"not quiesced: {problem or 'the guest agent is not responding'}"
-    return Sent(problem, reply.result().full_read_reason)
+    return Sent(problem, stored.full_read_reason)
+
+
+async def _confirmation(
+    connection: ReplicationConnection, reply: asyncio.Task[Stored], timeout_seconds: float
+) -> Stored:
+    done, _ = await asyncio.wait([reply], timeout=timeout_seconds)
+    if not done:
+        raise BlixardError(
+            Code.UNAVAILABLE, f"{connection.peer} did not confirm that it stored the replica"
+        )
+    return reply.result()
+
+
+async def _is_up_to_date(backend: CheckpointBackend, vm: VmRecord, replica_state: Has) -> bool:
+    """Return whether a new checkpoint would differ from the replica only in its name and time."""
+    point = replica_state.whole
+    if point is None or point != replica_state.newest:
+        return False
+    if (point.epoch, point.image) != (vm.permit_epoch, vm.image_sha256):
+        return False
+    # The age of a copy without ages is its time, which must not advance without the markers.
+    if point.ages is UNSET or point.ages.keys() != {vm.uuid, *point.volumes}:
+        return False
+    if (found := await backend.find_unchanged(vm.uuid, point.checkpoint)) is None:
+        return False
+    sizes = {Path(path).stem: size for path, size in found.volume_bytes.items()}
+    if {key: disk.size_bytes for key, disk in point.disks.items()} != {
+        ROOT_DISK_KEY: found.root_bytes,
+        **sizes,
+    }:
+        return False
+    return point.boot == await in_thread(
+        lambda: boot.digest(boot.encode_boot_state(found.boot_state))
+    )
 
 
 def _changes(vm: VmRecord, disks: Mapping[str, DiskReader]) -> dict[str, bool | None]:

@@ -70,6 +70,16 @@ def source_fault(state: ClusterState, vm: VmRecord) -> str:
     return pool_fault(state, vm) or vm_fault(state, vm)
 
 
+def can_send_last_changes(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the VM is in a handover, and its node can still update a replica."""
+    if vm.current_handover is None or vm.is_handed_over:
+        return False
+    if vm.recovering or vm.current_attempt is not None:
+        return False  # The guest has not run on this node.
+    is_readable = not (health_of(state, vm.node).hypervisor or pool_fault(state, vm))
+    return is_readable and any(replica.is_whole for replica in vm.kept_standbys)
+
+
 def lacks_local_pool(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the VM's node cannot read a disk that a migration would have to copy."""
     return bool(access_blocker(state, local_pools_of(state, vm), vm.node))

@@ -161,6 +161,7 @@ async def test_only_a_start_of_the_repaired_vm_resumes_replication(guest: Guest)
     assert guest.replica.checkpoint == checkpoint
     guest.change(power=Power.RUNNING)
     await wait_running(guest)
+    guest.write(0, b"new")
     await guest.replicate()
     assert guest.replica.checkpoint != checkpoint
     assert not known_damage(guest.vm)

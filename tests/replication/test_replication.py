@@ -179,7 +179,7 @@ async def test_only_changes_are_sent_and_no_zeros(guest: Guest) -> None:
     before = guest.replica
     await guest.replicate()
     assert guest.sent[-1][0] < 1024
-    assert guest.replica.checkpoint != before.checkpoint
+    assert guest.replica.checkpoint == before.checkpoint
     assert await guest.promoted_disks() == guest.disks()
 
 

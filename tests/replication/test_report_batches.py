@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.hypervisor.fake import content
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
@@ -116,6 +117,7 @@ async def test_periodic_updates_use_batches(
         await hosts.until(lambda: hosts.state.vms[uuid].standbys != first)
         assert (AdvanceReplicas in proposed, ReportStandbys in proposed) == (True, False)
         proposed.clear()
+        content.write(hosts["n1"].layout.vm(uuid).disk, 0, b"last")
         await hosts["n1"].source_loop.send_last_changes(uuid)
         assert ReportStandbys in proposed, "the last changes before a stop wait for no batch"
     finally:

@@ -151,6 +151,17 @@ class CheckpointExport(Protocol):
         """Set when the session should end. The backend ends it by force soon afterwards."""
 
 
+class UnchangedDisks(NamedTuple):
+    """What can differ from a checkpoint although no block was written.
+
+    `volume_bytes` has the virtual size of each attached volume, by file path.
+    """
+
+    root_bytes: int
+    volume_bytes: Mapping[str, int]
+    boot_state: BootState
+
+
 class DiskWriter(Protocol):
     """Writes at guest offsets to a disk that is not attached to a domain."""
 
@@ -217,6 +228,13 @@ class CheckpointBackend(Protocol):
         Raises FAILED_PRECONDITION if the domain is stopped and has either saved memory or a damaged
         disk. Raises RESOURCE_EXHAUSTED if the host's storage is full, and CONFLICT for retryable
         failures.
+        """
+
+    async def find_unchanged(self, uuid: str, since: str) -> UnchangedDisks | None:
+        """Return a running or paused guest's disks if none was written since the checkpoint.
+
+        Return None if a disk was written, if that is unknown, or if the guest is off. The call
+        writes nothing, and neither waits for a read session nor ends one.
         """
 
     async def begin_chain(self, uuid: str, paths: Sequence[str], checkpoint: str) -> None:

@@ -6,7 +6,7 @@ See `blixard.hypervisor.fake.content` for the disk format.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
@@ -16,7 +16,13 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.bulk.budget import current_job
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Overlay
-from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, Extent, StoredDisk
+from blixard.hypervisor.contract.checkpoints import (
+    CheckpointExport,
+    DiskWriter,
+    Extent,
+    StoredDisk,
+    UnchangedDisks,
+)
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.check import damaged_disk_error
@@ -118,6 +124,14 @@ class FakeCheckpoints(FakeDomains):
             yield await self._serial.run(
                 uuid, self._take_checkpoint(uuid, chain, since, quiesce, hold)
             )
+
+    async def find_unchanged(self, uuid: str, since: str) -> UnchangedDisks | None:
+        self._begin_call("find_unchanged", check_uuid(uuid))
+        record = self._require_record(uuid)
+        positions = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints.get(since)
+        if record.state not in ACTIVE_STATES or not positions:
+            return None
+        return await asyncio.to_thread(_find_unchanged, record.booted or record.domain, positions)
 
     async def begin_chain(self, uuid: str, paths: Sequence[str], checkpoint: str) -> None:
         self._begin_call("begin_chain", check_uuid(uuid))
@@ -240,6 +254,20 @@ def read_boot_state(domain: Domain) -> BootState:
         variables=nvram_tpm.read(files.uefi_variables(secure_boot=domain.secure_boot)),
         tpm=nvram_tpm.read(files.tpm_state),
     )
+
+
+def _find_unchanged(
+    domain: Domain, positions: Mapping[str, tuple[int, int]]
+) -> UnchangedDisks | None:
+    sizes = {}
+    for path in (domain.overlay.path, *(disk.path for disk in domain.disks)):
+        if (position := positions.get(Path(path).name)) is None:
+            return None
+        disk, since = DiskContent(path), LogPosition(*position)
+        if not disk.is_continuation_of(since) or disk.written_extents(since):
+            return None
+        sizes[path] = disk.size_bytes
+    return UnchangedDisks(sizes.pop(domain.overlay.path), sizes, read_boot_state(domain))
 
 
 def _prepare_for_writing(path: Path, size_bytes: int, base: Overlay | None) -> int:

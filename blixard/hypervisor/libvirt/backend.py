@@ -237,6 +237,7 @@ class LibvirtBackend:
 
     def _bind_checkpoints(self, checkpoints: CheckpointCalls) -> None:
         self.checkpoint = checkpoints.checkpoint
+        self.find_unchanged = checkpoints.find_unchanged
         self.chains = checkpoints.chains
         self.begin_chain = checkpoints.begin_chain
         self.clear_history = checkpoints.clear_history

@@ -28,6 +28,7 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.ha import ArmVms, DisarmVms, ReleaseLease, RenewLease
 from blixard.model.replicated.handover import ConfirmHandover
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.fencing import SendLastChanges
 from blixard.reconcile.ha.arming import (
     Ability,
     ArmingPlan,
@@ -41,6 +42,7 @@ from blixard.reconcile.ha.arming import (
 )
 from blixard.reconcile.ha.guard_link import GuardLink
 from blixard.reconcile.ha.handover import handed_over_guests, has_exited, needs_reset
+from blixard.reconcile.ha.last_changes import LastChanges
 from blixard.reconcile.ha.prospect_tracker import ProspectTracker
 from blixard.reconcile.ha.renewal import LeasePorts, send_renewal
 from blixard.reconcile.local_vms import LocalVms
@@ -83,6 +85,7 @@ class LeaseLoop:
         self._arming_task: asyncio.Task[None] | None = None
         self._wakeup = asyncio.Event()
         self._prospects = ProspectTracker(ports, guard.clock, self._spawn, self._wakeup.set)
+        self._last_changes = LastChanges(self._spawn, self._wakeup.set)
         self._pass_done = asyncio.Event()
         # After a restart, the local state can be older than the state from which the guard's
         # instructions were derived. The guard's list is therefore left unchanged until this node
@@ -160,6 +163,9 @@ class LeaseLoop:
 
     def watch_work(self, is_busy: Callable[[str], bool]) -> None:
         self._is_busy = is_busy
+
+    def before_handover(self, send_last_changes: SendLastChanges) -> None:
+        self._last_changes.send = send_last_changes
 
     def start_blocker(self, vm: VmRecord) -> str:
         guard, uuid = self.guard, vm.uuid
@@ -319,7 +325,8 @@ class LeaseLoop:
         guard, state = self.guard, self._ports.state()
         instructions = self._with_lost_guests()
         handed_over = handed_over_guests(state, self._ports.node)
-        given_up = handed_over.union(self._handovers.vms)
+        saving = self._last_changes.pending(state, self._handovers.vms.values(), instructions.lost)
+        given_up = handed_over.union(self._handovers.vms.keys() - saving)
         shared = {uuid for uuid, vm in self._handovers.vms.items() if has_shared_disk(state, vm)}
         # A guest can boot with a new device before its node has a quorum to arm the VM again.
         shared |= self._vm_sets.with_devices

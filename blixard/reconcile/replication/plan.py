@@ -15,6 +15,7 @@ from blixard.model.standby import (
     StandbyRecord,
 )
 from blixard.model.vm import VmState
+from blixard.scheduler.faults import can_send_last_changes
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action, Activity
 from blixard.state.cluster import ClusterState
@@ -50,12 +51,16 @@ _SUSPENDING = (Activity.STREAMING, Activity.VERIFICATION)
 def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the VM's replication is paused.
 
-    Replication pauses while the disks are being created, replaced, moved or deleted.
+    Replication pauses while the disks are being created, replaced, moved or deleted. In a handover,
+    it continues only for the last changes.
     """
+    ignoring = (
+        (*_SUSPENDING, Activity.HANDOVER) if can_send_last_changes(state, vm) else _SUSPENDING
+    )
     return (
         vm.report.state is VmState.CREATING
         or vm.clone_target is not UNSET
-        or bool(vm_activities.wait_reason(state, vm, Action.REPLICATE, ignoring=_SUSPENDING))
+        or bool(vm_activities.wait_reason(state, vm, Action.REPLICATE, ignoring=ignoring))
         or bool(node_blocker(state, vm, vm.node))
     )
 

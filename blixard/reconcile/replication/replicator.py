@@ -35,7 +35,9 @@ from blixard.replication.index import ReplicaCheckpoint
 from blixard.replication.protocol import ReplicationConnection
 from blixard.replication.sending import CHAIN_PREFIX, chain_for, send
 from blixard.scheduler.replication.targets import choose_replica_nodes
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_since
+from blixard.state.nodes.links import is_cut
 from blixard.state.pools.replicas import replica_pool
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.verification import is_verifying
@@ -176,9 +178,9 @@ class Replicator:
         nodes = choose_replica_nodes(
             self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms()
         )
-        if (known_damage(vm) or is_verifying(vm)) and vm.spec.protect.copies:
-            # The VM's disks may be damaged, so no other node could get a replica now. Keep the
-            # current replica nodes, even those whose replica is damaged.
+        if (known_damage(vm) or is_verifying(vm) or vm.current_handover) and vm.spec.protect.copies:
+            # The VM's disks may be damaged or about to be left, so no other node could get a
+            # replica now. Keep the current replica nodes, even those whose replica is damaged.
             nodes = tuple(kept.node for kept in vm.kept_standbys if kept.node != vm.node)
         await self._drop_replica_nodes(self._replica_states.keys() - nodes)
         for node in nodes:
@@ -219,9 +221,11 @@ class Replicator:
             if plan.is_update_suspended(self._ports.vms.state(), vm, replica):
                 replica_state.served_request = self._flush_requests
                 continue
-            if unreachable_since(self._ports.vms.state(), node):
+            state = self._ports.vms.state()
+            is_awaited = replica.is_whole or not vm.current_handover
+            if unreachable_since(state, node) or is_cut(state, vm.node, node) or not is_awaited:
                 # Count the `send_last_changes` request as served, so that stopping a guest or the
-                # daemon does not wait for an unreachable node.
+                # daemon does not wait for an unreachable node, nor a failover for a new replica.
                 replica_state.served_request = self._flush_requests
             wake_at = min(wake_at, self._tick + interval)
             if replica_state.task is not None:
@@ -288,11 +292,13 @@ class Replicator:
                         on_progress=on_progress,
                         before_checkpoint=partial(self._before_checkpoint, vm, replica.node),
                         mark=partial(self._mark_disks, vm),
+                        may_skip=upgrade_is_finished(ports.vms.state()),
                     )
             has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
             is_at_rest = has_all_volumes and observed is not None and is_off(observed)
             replica = replace(
                 replica,
+                taken_at_ms=max(replica.taken_at_ms, sent.unchanged_at_ms),
                 error=sent.freeze_problem,
                 fault=UNSET,
                 at_rest=vm.rest if is_at_rest else "",

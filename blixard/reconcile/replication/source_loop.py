@@ -33,7 +33,10 @@ LAST_CHANGES_SECONDS = 20.0
 RESYNC_SECONDS = 60.0
 """How often replica nodes are chosen again, to replace a node that has long been unreachable."""
 BATCH_VMS_MIN = 8
-"""With fewer replicated VMs on a node, batches save too few log entries to be worth their delay."""
+"""With fewer replicated VMs on a node, batches save too few log entries to be worth their delay.
+
+The reports of unchanged disks are always batched, because their delay hides no newer data.
+"""
 UPDATE_CONCURRENCY = 4
 """The limit on concurrent updates for each replica node.
 
@@ -60,6 +63,7 @@ class ReplicationSourceLoop:
 
     def start(self) -> None:
         """Start the loop. The hypervisor backend must be open."""
+        self._ports.vms.fencing.before_handover(self._pause_and_send)
         checks = check_suspects(self._ports.vms)
         verification = VerificationLoop(
             self._ports, self._wait_for_failover_starts, on_failure=self._on_failure
@@ -82,6 +86,19 @@ class ReplicationSourceLoop:
                     return
             _log.warning("timed out sending the last changes to all replicas", uuid=uuid)
 
+    async def _pause_and_send(self, uuid: str) -> None:
+        """Replicate the last writes of a guest that is about to be killed for a handover.
+
+        A killed QEMU loses its dirty bitmaps, after which an update would read the whole disks.
+        """
+        ports = self._ports.vms
+        # The worker resumes the guest after a cancelled handover. The lock keeps that order.
+        async with ports.vm_locks.lock(uuid):
+            if (vm := ports.state().vms.get(uuid)) is None or vm.current_handover is None:
+                return
+            await ports.backend.pause(uuid)
+        await self.send_last_changes(uuid)
+
     async def close(self) -> None:
         """Send the last changes, because the host may be shutting down, and stop the loop."""
         try:
@@ -97,9 +114,11 @@ class ReplicationSourceLoop:
         await asyncio.gather(*map(self.send_last_changes, list(self._replicators)))
 
     def _defer_report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> bool:
-        if len(self._replicators) < BATCH_VMS_MIN:
+        advances = as_advances(vm, replicas)
+        has_new_data = any(each.checkpoint != each.old_checkpoint for each in advances)
+        if has_new_data and len(self._replicators) < BATCH_VMS_MIN:
             return False
-        if advances := as_advances(vm, replicas):
+        if advances:
             self._batch.add(advances, batch_seconds(vm, self._ports.now_ms()))
         return bool(advances)
 
@@ -134,7 +153,7 @@ class ReplicationSourceLoop:
         async for _ in ports.watch():
             state = ports.state()
             # The maps are immutable, so the same object means no change.
-            previous_tables, tables = tables, (state.nodes, state.images)
+            previous_tables, tables = tables, (state.nodes, state.images, state.health)
             if any(map(is_not, previous_tables, tables)):
                 for replicator in self._replicators.values():
                     replicator.wake()

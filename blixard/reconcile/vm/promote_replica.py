@@ -114,7 +114,7 @@ async def _promote_with_progress(ports: ReconcilePorts, record: VmRecord) -> int
         while True:
             await asyncio.wait([task], timeout=PROGRESS_SECONDS)
             if task.done():
-                return task.result().taken_at_ms
+                return task.result().recovery_point_ms(record.standby_on(ports.node))
             message = f"promoting the replica: {progress.step}"
             if progress.total_bytes:
                 message += f": {describe_progress(progress.done_bytes, progress.total_bytes)}"

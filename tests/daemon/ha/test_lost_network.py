@@ -59,3 +59,32 @@ async def test_guest_that_cannot_migrate_fails_over(lan: OperatedCluster) -> Non
     await until_moved(lan)
     assert len(lan.vm("web").failover_ages_ms or ()) == 1
     await lan.until(lambda: not lan["node2"].guest_devices())
+
+
+@pytest.fixture
+async def replicated(lan: OperatedCluster) -> OperatedCluster:
+    """Add the armed VM db on node2, which cannot migrate, and whose replica is updated hourly."""
+    options = "--nic network=lan --ha restart --copies 1 --copy-every 1h"
+    await lan.add_vm("db", options, node="node2")
+    await lan.until(lambda: lan.vm("db").is_armed)
+    error = BlixardError(Code.UNAVAILABLE, "the migration's connection was closed")
+    lan["node2"].backend.faults.failure = lambda call, uuid: error if call == "send" else None
+    return lan
+
+
+@pytest.mark.virtual_time
+async def test_replica_gets_the_last_changes_before_the_failover(
+    replicated: OperatedCluster,
+) -> None:
+    cluster, faults = replicated, replicated["node2"].backend.faults
+    written, failure = [cluster.write("db", "early")], faults.failure
+
+    def write_until_paused(call: str, uuid: str) -> BlixardError | None:
+        if call == "pause":
+            written.append(cluster.write("db", "last"))
+        return failure(call, uuid)
+
+    faults.failure = write_until_paused
+    set_uplink(cluster, "node2", is_up=False)
+    await cluster.until(lambda: cluster.vm("db").node != "node2")
+    await cluster.assert_runs_with("db", written[1])

@@ -62,6 +62,24 @@ async def defined(host: Host, *, running: bool, **changes: Any) -> Domain:
 
 
 @ALSO_ON_LIBVIRT_BY_DEFAULT
+async def test_disks_are_unchanged_until_any_of_them_is_written(host: Host) -> None:
+    domain, backend = await defined(host, running=True), host.backend
+    data, mirror = domain.disks[0].path, CheckpointMirror(domain)
+    assert await backend.find_unchanged(domain.uuid, "unknown") is None
+    for path in (domain.overlay.path, data):
+        taken = await mirror.sync(backend)
+        found = await backend.find_unchanged(domain.uuid, taken.checkpoint)
+        assert found == (taken.root.size_bytes, {data: VOLUME_BYTES}, taken.boot_state)
+        await write_as_guest(host, domain, 3 * BLOCK, 1, path=path)
+        assert await backend.find_unchanged(domain.uuid, taken.checkpoint) is None
+    await backend.pause(domain.uuid)  # as in a handover
+    taken = await mirror.sync(backend)
+    assert (taken.volumes[data].incremental, blocks(taken.volumes[data])) == (True, [3])
+    await backend.destroy(domain.uuid)
+    assert await backend.find_unchanged(domain.uuid, taken.checkpoint) is None
+
+
+@ALSO_ON_LIBVIRT_BY_DEFAULT
 @pytest.mark.parametrize("running", [False, True], ids=["stopped", "running"])
 async def test_first_checkpoint_is_full_and_later_ones_are_incremental(
     host: Host, running: bool

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from blixard.model.errors import BlixardError, Code
 from blixard.model.ha import HaMode, HaState, LeaseState
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import ha
+from blixard.model.replicated.handover import CancelHandover
 from blixard.model.vm_recovery import ReportOldDisk
+from blixard.reconcile.ha.last_changes import DEADLINE_SECONDS
 from blixard.reconcile.ha.prospects import Prospects, assess
 from blixard.scheduler.ha.handover import begin_command
 from blixard.services.views.ha import host_loss
@@ -185,3 +189,30 @@ async def test_node_keeps_its_lease_for_a_foreign_guest_that_the_state_lacks(nod
     foreign.clear()
     await node.run(55)
     assert node.cluster.vm().node == "n2"
+
+
+@pytest.mark.parametrize("node", [False], indirect=True)
+@pytest.mark.parametrize("end", ["sent", "failed", "hung", "cancelled", "hypervisor down"])
+async def test_guest_is_killed_only_after_its_last_changes(node: Node, end: str) -> None:
+    cluster, result = node.cluster, asyncio.get_running_loop().create_future()
+
+    async def send(uuid: str) -> None:
+        await asyncio.wait([result])
+        result.result()
+
+    node.loop.before_handover(send)
+    begin = begin_command(cluster.state, cluster.vm(), is_automatic=False)
+    cluster.commit(begin)
+    await node.run(3)
+    assert not node.loop.guard.instructions.lost and not cluster.vm().is_handed_over
+    if end == "sent":
+        result.set_result(None)
+    elif end == "failed":
+        result.set_exception(BlixardError(Code.UNAVAILABLE, "the guest cannot be paused"))
+    elif end == "cancelled":
+        cluster.commit(CancelHandover(uuid="web", id=begin.expect_revision))
+    elif end == "hypervisor down":
+        cluster.report_health("n1", hypervisor="hung")
+    await node.run(int(DEADLINE_SECONDS) if end == "hung" else 3)
+    is_killed = "web" in node.loop.guard.instructions.lost
+    assert is_killed == cluster.vm().is_handed_over == (end != "cancelled")

@@ -116,6 +116,27 @@ def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
     )
 
 
+def changed_bytes(domain: Any, bitmap_name: str) -> dict[str, int]:
+    """Return the bytes that a running guest's bitmaps of this name mark, by QEMU node name."""
+    return {
+        node["node-name"]: bitmap["count"]
+        for node in qmp_command(domain, "query-named-block-nodes", flat=True)
+        for bitmap in node.get("dirty-bitmaps", ())
+        if bitmap.get("name") == bitmap_name
+    }
+
+
+def inspect_if_unwritten(
+    connect: Any, /, *, uuid: str, owner: str, since: str
+) -> DomainDisks | None:
+    """Return a running guest's disks if each writable disk has an intact, empty bitmap `since`."""
+    disks = inspect_disks(connect, uuid=uuid, owner=owner)
+    if disks.domain_id is None or not all(disk.bitmaps.get(since) for disk in disks.writable):
+        return None
+    counts = changed_bytes(require_managed(connect, uuid, owner), since)
+    return disks if all(counts.get(disk.node) == 0 for disk in disks.writable) else None
+
+
 def drop_live(connect: Any, /, *, uuid: str, owner: str, selector: BitmapSelector) -> DomainDisks:
     """Remove the selected bitmaps of a running guest. Return the disks as they were before."""
     domain_disks = inspect_disks(connect, uuid=uuid, owner=owner)

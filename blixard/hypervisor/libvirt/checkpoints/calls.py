@@ -8,7 +8,12 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskWriter, StoredDisk
+from blixard.hypervisor.contract.checkpoints import (
+    CheckpointExport,
+    DiskWriter,
+    StoredDisk,
+    UnchangedDisks,
+)
 from blixard.hypervisor.disks import bitmap_files, changes, snapshot_ids, stored_disk
 from blixard.hypervisor.disks.check import find_damage
 from blixard.hypervisor.disks.checkpoint_names import check_chain
@@ -30,6 +35,9 @@ class CheckpointCalls:
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
     ) -> AbstractAsyncContextManager[CheckpointExport]:
         return self._exports.checkpoint(check_uuid(uuid), check_chain(chain), since, quiesce)
+
+    async def find_unchanged(self, uuid: str, since: str) -> UnchangedDisks | None:
+        return await self._exports.find_unchanged(check_uuid(uuid), since)
 
     async def begin_chain(self, uuid: str, paths: Sequence[str], checkpoint: str) -> None:
         for path in paths:

@@ -20,7 +20,7 @@ import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
+from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader, UnchangedDisks
 from blixard.hypervisor.contract.freeze_backoff import FreezeBackoff
 from blixard.hypervisor.disks import bitmap_files, nbd, qemu_nbd
 from blixard.hypervisor.disks.bitmap_files import BitmapSelector
@@ -40,6 +40,7 @@ from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
     NbdReader,
     SnapshotReader,
     find_unchanged_files,
+    is_unchanged,
 )
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.rbd_checkpoints import RbdCheckpoints
@@ -121,6 +122,26 @@ class CheckpointExports:
                     boot_state=taken.boot_state,
                     stop_requested=hold.stop_requested,
                 )
+
+    async def find_unchanged(self, uuid: str, since: str) -> UnchangedDisks | None:
+        """Implement CheckpointBackend.find_unchanged."""
+
+        def examine(found: DomainDisks) -> UnchangedDisks | None:
+            for disk in found.disks:
+                if is_rbd(disk.path) or is_overlay(Path(disk.path)):
+                    return None
+                if disk.read_only and not is_unchanged(found.directory, disk.path, since):
+                    return None
+            root, *volumes = found.disks
+            sizes = {disk.path: disk.size_bytes for disk in volumes}
+            return UnchangedDisks(root.size_bytes, sizes, self.read_boot_state(uuid, found))
+
+        async def find() -> UnchangedDisks | None:
+            query = partial(bitmaps.inspect_if_unwritten, uuid=uuid, owner=self._owner, since=since)
+            found = await self._guest_pool.call(f"inspect the disks of domain {uuid}", query)
+            return None if found is None else await asyncio.to_thread(examine, found)
+
+        return await self._serial.run(uuid, find(), cancellable=True)
 
     async def chains(self, uuid: str) -> frozenset[str]:
         """Implement CheckpointBackend.chains."""

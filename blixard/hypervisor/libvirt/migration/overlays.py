@@ -23,7 +23,12 @@ from blixard.hypervisor.disks.changes import NOT_FOUND_TEXTS, ROLLBACK_POINT
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.layout import VmFiles, is_overlay
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
-from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, inspect_disks, qmp_command
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import (
+    DomainDisks,
+    changed_bytes,
+    inspect_disks,
+    qmp_command,
+)
 from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.hypervisor.libvirt.definitions import definition_xml
 from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
@@ -59,12 +64,7 @@ def inspect(
         return disks, {}
     if not _is_running(domain):
         raise paused_error()
-    return disks, {
-        node["node-name"]: bitmap["count"]
-        for node in qmp_command(domain, "query-named-block-nodes", flat=True)
-        for bitmap in node.get("dirty-bitmaps", ())
-        if bitmap.get("name") == since
-    }
+    return disks, changed_bytes(domain, since)
 
 
 def create(
