@@ -1,4 +1,4 @@
-"""A large site with high availability: the cost of calls, and stalls of the loop.
+"""A large site with high availability: the cost of calls, stalls of the loop, and idle nodes.
 
 `tests.support.clusters.large_site` describes the site.
 """
@@ -6,12 +6,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
 from bench.report import CannotMeasure, Progress, Report, Target
 from bench.site.daemons import measure_busy
+from bench.site.idle import measure_idle
 from bench.site.loop_probe import Figures
 from bench.site.synthetic import Job, measure
 from blixard.aiokit.pacing import SWITCH_INTERVAL_SECONDS
@@ -21,6 +23,8 @@ from tests.support.programs.daemon import DaemonFailed
 from tests.support.waiting import TimedOut
 
 GROWTH_MAX = 12.0
+IDLE_RATIOS_MAX = {"written_gb_per_day": 0.2, "cpu_percent": 0.5}
+IDLE_CPU_PERCENT_MAX = 1.0
 MEMORY_MIB_MAX = 250.0
 STALL_SECONDS_MAX = Options().election_ticks * Options().tick_seconds / 10
 
@@ -57,6 +61,24 @@ def _stalls(quick: bool, progress: Progress) -> Outcome:
     return _stall_outcome(stalls, f"{job.vms} synthetic VMs")
 
 
+def _idle(quick: bool, progress: Progress) -> Outcome:
+    # The full window is a multiple of the replication interval, so that each side has equal work.
+    vms, seconds = (_QUICK_VMS, 15) if quick else (200, 180)
+    empty = asyncio.run(measure_idle(0, seconds // 3, progress))
+    full = asyncio.run(measure_idle(vms, seconds, progress))
+    targets = [
+        _at_most(
+            f"{key} of an idle node, {vms} VMs, relative to the last release",
+            full["blixard"][key] / (full["last_release"][key] or math.nan),
+            limit,
+        )
+        for key, limit in IDLE_RATIOS_MAX.items()
+    ]
+    what = "CPU time of an idle node without VMs, % of a core"
+    targets.append(_at_most(what, empty["blixard"]["cpu_percent"], IDLE_CPU_PERCENT_MAX))
+    return {"without_vms": empty, "with_vms": full}, targets
+
+
 def _busy(quick: bool, progress: Progress) -> Outcome:
     vms, callers, seconds = (_QUICK_VMS, 10, 2) if quick else (2000, 100, 20)
     stalls, memory = asyncio.run(measure_busy(vms, callers, seconds, _SWITCH_INTERVALS, progress))
@@ -66,7 +88,7 @@ def _busy(quick: bool, progress: Progress) -> Outcome:
     return results | {"memory_mib": memory}, targets
 
 
-CASES = {"growth": _growth, "stalls": _stalls, "busy": _busy}
+CASES = {"growth": _growth, "stalls": _stalls, "idle": _idle, "busy": _busy}
 
 
 def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES)) -> Report:

@@ -138,6 +138,7 @@ NEEDS = {
     "vm_lifecycle": [pytest.mark.libvirt],
     "raft": WITH_ETCD,
     "raft_failover": WITH_ETCD,
+    "site": WITH_ETCD,
 }
 
 

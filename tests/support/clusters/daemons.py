@@ -157,7 +157,7 @@ class Cluster(FaultableCluster):
 
     async def _create_member(self, name: str, join_settings: Mapping[str, str]) -> None:
         root = self._root / name
-        root.mkdir(mode=0o711)
+        root.mkdir(mode=0o711, exist_ok=True)
         own = {
             "cluster.bind_address": f"{self._hosts[name]}:{self._port}",
             "cluster.advertise_address": self.network.address(name),

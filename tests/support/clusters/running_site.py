@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -26,7 +26,7 @@ from tests.support.clusters.large_site import (
     SCHEDULE,
     site_state,
 )
-from tests.support.programs.daemon import AFTER_IMPORTS, ANY_PORT, scratch_directory
+from tests.support.programs.daemon import AFTER_IMPORTS, ANY_PORT, ROOT, scratch_directory
 from tests.support.waiting import TIMEOUT_SECONDS, is_unavailable, until
 
 CALL_SECONDS = 300
@@ -42,19 +42,25 @@ FakeDomains.__init__.__kwdefaults__["facts"] = replace(FACTS, cpus={cpus}, memor
 
 @asynccontextmanager
 async def running_site(
-    vms: int, *, empty_nodes: int = 0, prelude: str = ""
+    vms: int,
+    *,
+    empty_nodes: int = 0,
+    prelude: str = "",
+    program: Path = ROOT,
+    directory: Callable[[], AbstractContextManager[Path]] = scratch_directory,
 ) -> AsyncIterator[Cluster]:
     """Yield a cluster with the default timeouts, once all its VMs run and are protected.
 
     :param empty_nodes: the number of agents without VMs, which give a rebalance something to do.
-    :param prelude: see `DaemonProcess`.
+    :param program: see `DaemonProcess`, also for `prelude`.
+    :param directory: provides the directory for all files of the cluster.
     """
     template = site_state(3, vms)
     host = template.nodes["n1"]
     prelude = (
         AFTER_IMPORTS + _LARGE_HOST.format(cpus=host.cpus, memory_mib=host.memory_mib) + prelude
     )
-    with scratch_directory() as root:
+    with directory() as root:
         settings = {
             # Bypass the relays in this process, where a busy caller would delay the heartbeats.
             "cluster.advertise_address": None,
@@ -62,7 +68,9 @@ async def running_site(
             "migration.bind_address": ANY_PORT,
             "backup.stores": f"nas={root}/backups",
         }
-        async with Cluster(root, agents=empty_nodes, settings=settings, prelude=prelude) as cluster:
+        async with Cluster(
+            root, agents=empty_nodes, settings=settings, prelude=prelude, program=program
+        ) as cluster:
             async with AsyncClient(cluster.endpoint("n1"), timeout=CALL_SECONDS) as client:
                 await _create_resources(client, template, root)
                 records = iter(sorted(template.vms.values(), key=lambda vm: vm.name))
@@ -73,7 +81,7 @@ async def running_site(
                     partial(_count_states, client),
                     "all VMs are protected",
                     TIMEOUT_SECONDS + vms,
-                    holds=lambda counts: counts == {(HaState.PROTECTED, ""): vms},
+                    holds=lambda counts: counts == Counter({(HaState.PROTECTED, ""): vms}),
                     ignore=is_unavailable,
                     poll_seconds=5,
                 )
