@@ -73,9 +73,15 @@ async def measure_idle(vms: int, seconds: int, progress: Progress) -> dict[str, 
         scratch = stack.enter_context(scratch_directory())
         release = extract_version(LAST_RELEASE.commit, scratch / "release")
         sides = {"etcd": stack.enter_context(_etcd_side())}
-        for name, program in {"last_release": release, "blixard": ROOT}.items():
-            progress(f"{name}: starting three nodes with {vms} VMs")
-            sides[name] = await stack.enter_async_context(_blixard_side(vms, program))
+        progress(f"starting two clusters with {vms} VMs")
+        programs = {"last_release": release, "blixard": ROOT}
+        starts = (stack.enter_async_context(_blixard_side(vms, at)) for at in programs.values())
+        # Wait for both even if one fails, so that the stack removes the other.
+        results = await asyncio.gather(*starts, return_exceptions=True)
+        for name, result in zip(programs, results, strict=True):
+            if isinstance(result, BaseException):
+                raise result
+            sides[name] = result
         # The work for the new VMs ends with the first update of each replica.
         await _scrape(sides.values(), min(seconds, EVERY_SECONDS) if vms else SCRAPE_SECONDS)
         for side in sides.values():

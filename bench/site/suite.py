@@ -63,8 +63,9 @@ def _stalls(quick: bool, progress: Progress) -> Outcome:
 
 def _idle(quick: bool, progress: Progress) -> Outcome:
     # The full window is a multiple of the replication interval, so that each side has equal work.
-    vms, seconds = (_QUICK_VMS, 15) if quick else (200, 180)
-    empty = asyncio.run(measure_idle(0, seconds // 3, progress))
+    vms, seconds = (_QUICK_VMS, 15) if quick else (200, 120)
+    empty = asyncio.run(measure_idle(0, seconds // 2, progress))
+    progress(f"without VMs: {empty}")
     full = asyncio.run(measure_idle(vms, seconds, progress))
     targets = [
         _at_most(
