@@ -16,6 +16,7 @@ from blixard.model.volume import MIB
 from blixard.reconcile.replication import replicator
 from blixard.replication import index
 from blixard.replication.index import ReplicaCheckpoint
+from tests.replication.test_failover import fail_over, restart_source, stop_source, wait_running
 from tests.replication.test_replication import Guest, guest
 from tests.support.waiting import until
 
@@ -85,3 +86,16 @@ async def test_checkpoint_is_taken_without_a_written_block(
             await replica.save(replace(replica.index, whole=replace(before, ages=UNSET)))
     await guest.replicate()
     assert guest.replica.checkpoint != before.checkpoint
+
+
+async def test_failover_reports_the_confirmed_time(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await confirm(guest)
+    await stop_source(guest, monkeypatch)
+    confirmed_ms, disks = guest.replica.taken_at_ms, guest.disks()
+    fail_over(guest)
+    await wait_running(guest)
+    assert guest.vm.recovery and guest.vm.recovery.copy_at_ms == confirmed_ms
+    assert guest.disks() == disks
+    await restart_source(guest)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
+from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationState
 from blixard.model.problem import ProblemKind
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import VmState
+from blixard.reconcile.replication.replicator import Replicator
 from blixard.state.nodes.health import health_of
 from tests.support.clusters.operated import OperatedCluster
 
@@ -88,3 +92,27 @@ async def test_replica_gets_the_last_changes_before_the_failover(
     set_uplink(cluster, "node2", is_up=False)
     await cluster.until(lambda: cluster.vm("db").node != "node2")
     await cluster.assert_runs_with("db", written[1])
+
+
+@pytest.mark.virtual_time
+async def test_paused_guest_resumes_after_a_cancelled_handover(
+    replicated: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, is_sending = replicated, asyncio.Event()
+
+    async def send_forever(*_: object) -> None:
+        is_sending.set()
+        await asyncio.Event().wait()
+
+    async def guest_state() -> DomainState | None:
+        observed = await cluster["node2"].backend.observe(cluster.vm("db").uuid)
+        return observed.state if observed else None
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Replicator, "send_last_changes", send_forever)
+        set_uplink(cluster, "node2", is_up=False)
+        await cluster.until(is_sending.is_set)
+        assert await guest_state() is DomainState.PAUSED
+        await cluster.run("vm update db --ha none")
+        await cluster.until(lambda: not cluster.vm("db").handover and cluster.vm("db").settled)
+    assert (cluster.vm("db").node, await guest_state()) == ("node2", DomainState.RUNNING)
