@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from email import message_from_string
+from email.message import Message
 from itertools import chain
 
 import yaml
@@ -93,20 +94,14 @@ def _mime_problems(text: str) -> Iterator[str]:
 
     A part is checked only if it has the type text/plain or starts with the cloud-config header.
     """
-    if _is_costly_mime(with_line_feeds(text)):
-        return
-    try:
-        parts = [part for part in message_from_string(text).walk() if not part.is_multipart()]
-    except RecursionError:
-        return
+    parts = _leaves(text)
     # `first_boot.user_data` wraps the user's text in a MIME message, and adds a second part with
     # the SSH keys, password and packages. In that case the user wrote a single document, so the
     # reported problems omit part numbers.
     has_generated_part = len(parts) == 2 and parts[1].get_filename() == PART_NAME
     texts = {}
     for number, part in enumerate(parts[:_PARTS_MAX], 1):
-        data = part.get_payload(decode=True)
-        texts[number] = part_text = data.decode(errors="replace") if isinstance(data, bytes) else ""
+        texts[number] = part_text = _part_text(part)
         if part.get_content_type() == "text/plain" or kind_of(part_text) == HEADER:
             yield from (
                 problem if has_generated_part else f"part {number}, {problem}"
@@ -114,6 +109,26 @@ def _mime_problems(text: str) -> Iterator[str]:
             )
     if has_generated_part and kind_of(texts[1]) == HEADER:
         yield from _option_conflicts(texts[1], texts[2])
+
+
+def mime_parts(text: str) -> list[tuple[str, str]]:
+    """Return the file name and the text of each part. An unreadable message is its only part."""
+    parts = [(part.get_filename(""), _part_text(part)) for part in _leaves(text)]
+    return parts or [("", text)]
+
+
+def _leaves(text: str) -> list[Message]:
+    if _is_costly_mime(with_line_feeds(text)):
+        return []
+    try:
+        return [part for part in message_from_string(text).walk() if not part.is_multipart()]
+    except RecursionError:
+        return []
+
+
+def _part_text(part: Message) -> str:
+    data = part.get_payload(decode=True)
+    return data.decode(errors="replace") if isinstance(data, bytes) else ""
 
 
 def _is_costly_mime(text: str) -> bool:

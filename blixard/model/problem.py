@@ -109,6 +109,7 @@ class ProblemKind(StrEnum):
     PLACEMENT_VIOLATED = "placement_violated"
     VM_DELETION_WAITING = "vm_deletion_waiting"
     VM_CHANGE_FAILED = "vm_change_failed"
+    VM_LOGINS_PENDING = "vm_logins_pending"
     VOLUME_MOVE_FAILED = "volume_move_failed"
     VM_RESTART_REQUIRED = "vm_restart_required"
     BACKUP_KEY_UNUSABLE = "backup_key_unusable"

@@ -323,9 +323,9 @@ FIELDS: tuple[Field, ...] = (
         name="user_data",
         type=FieldType.STRING,
         help=(
-            "cloud-init user-data. The guest reads it at the first boot, and again after "
-            "'cloud-init clean' is run in the guest. It is stored encrypted and shown only as a "
-            "fingerprint."
+            "cloud-init user-data, which the guest reads at the first boot. Later changes of SSH "
+            "keys and the password reach the guest through its agent. It is stored encrypted and "
+            "shown only as a fingerprint."
         ),
         example="#cloud-config\nusers: []\n",
         change=Change.FIRST_BOOT,
@@ -345,6 +345,7 @@ FIELDS: tuple[Field, ...] = (
             "number."
         ),
         takes_effect=(
+            "[SSH keys and the password](#change-ssh-keys-or-the-password) immediately. The rest "
             "at the guest's next first boot: when a VM starts for the first time, or after "
             "`cloud-init clean` in the guest and `blixard vm restart`. cloud-init detects a first "
             "boot by the instance ID, which is the VM's UUID"
@@ -1121,10 +1122,10 @@ def differing(old: VmSpec, new: VmSpec) -> list[Field]:
 
 
 def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
-    """Return when the change of `field` from `old` to `new` takes effect.
+    """Return when the change of `field` from `old` to `new` takes effect at the latest.
 
-    vCPUs and memory change live within the maximums that the guest was started with. Without such a
-    maximum, or beyond it, the change needs a restart. vCPUs cannot be removed from a running guest.
+    The rules of released feature levels depend on the result. Whether a guest needs a restart after
+    a REBOOT change depends on what it was started with: see `VmRecord.restart_fields`.
     """
     if field.name == "vcpus" and old.vcpus < new.vcpus <= old.max_vcpus and new.max_vcpus:
         return Change.LIVE

@@ -125,6 +125,7 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
         after=planned.after._replace(spec=named),
         actions=("rename", *planned.actions),
         reboot_required=planned.reboot_required,
+        restart_fields=planned.restart_fields,
         warnings=planned.warnings,
     )
 

@@ -90,6 +90,9 @@ def change_vm_fields(before: ClusterState, command: c.Command, body: c.ChangeVm)
     moved = () if body.tenant is UNSET else _tenant_transfer_fields(before, old, body, body.tenant)
     home = () if body.home is UNSET else (f"home={body.home}",)
     backups = (f"backups_from={body.backup_transfer.source}",) if body.backup_transfer else ()
+    if body.logins is not UNSET:
+        changed_fields += sorted(body.logins.after.differences(body.logins.before))
+        changed_fields += ["first_boot_only"] if body.logins.first_boot_only else []
     return (*changed_fields, *platform, *power, *name, *home, *moved, *backups)
 
 

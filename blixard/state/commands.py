@@ -32,6 +32,7 @@ from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.logins import ReportLogins
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
@@ -104,6 +105,7 @@ from blixard.state.vm import (
     firmware_state,
     handover,
     live_changes,
+    logins,
     lost_disks,
     machine_layout,
     permits,
@@ -282,6 +284,9 @@ COMMANDS: Mapping[type, CommandSpec] = {
     c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
     ReportLayout: CommandSpec(machine_layout.report, "", check_proposer=permits.check_proposer),
     ReportLiveChange: CommandSpec(live_changes.report, "", check_proposer=permits.check_proposer),
+    ReportLogins: CommandSpec(
+        logins.report, logins.audit_resource, logins.audit_fields, permits.check_proposer
+    ),
     c.ReleaseVolumes: CommandSpec(
         volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
     ),

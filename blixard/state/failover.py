@@ -59,7 +59,7 @@ from blixard.state.replay_levels import (
 from blixard.state.replication import former_volumes, old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import addresses, detached_volumes, generation_id, permits
+from blixard.state.vm import addresses, detached_volumes, generation_id, logins, permits
 from blixard.state.vm.firmware_state import without_losses
 from blixard.state.vm.handover import with_old_disk_marked
 from blixard.state.vm.snapshots import with_later_volumes
@@ -302,6 +302,7 @@ def record_after_failover(
         # A replica has the firmware state that belongs to its disks: none, before the first boot.
         firmware_state=without_losses(vm) if is_shared else UNSET,
         rollback=vm.rollback if is_shared else UNSET,
+        logins=vm.logins if is_shared else logins.after_rollback(vm, replica.taken_at_ms),
         reboot_revision=UNSET,
         clone_target=UNSET,
         action=UNSET,

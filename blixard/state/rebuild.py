@@ -20,6 +20,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.outcome import Refused
 from blixard.state.pools import ceph_clients
+from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 from blixard.state.replication import former_roots, old_disks, replaced_disks
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import deletion_protection, generation_id, permits
@@ -43,7 +44,10 @@ def rebuild(state: ClusterState, command: c.Command, body: RebuildVm) -> tuple[C
         raise Refused(Code.FAILED_PRECONDITION, message, reason=Reason.VM_NOT_STOPPED)
     kept = former_roots.with_root_only(state, old_disks.record_old_disk(state, vm, vm.node, ()))
     state = replaced_disks.with_expiry(state, kept, OldDiskCause.REBUILD)
-    state = vm_table.put(state, _awaiting_root_disk(generation_id.renewed(state, vm)))
+    rebuilt = _awaiting_root_disk(generation_id.renewed(state, vm))
+    if command.level >= RELEASE_0_20_LEVEL:
+        rebuilt = replace(rebuilt, first_boot_generation=rebuilt.power_generation + 1)
+    state = vm_table.put(state, rebuilt)
     state = ceph_clients.after_migration(state, vm.uuid, vm.permit_epoch)
     base = BaseImage(image.key, image.format)
     return former_roots.with_new_root(state, vm, base, image.sha256), vm.uuid
@@ -81,6 +85,8 @@ def _awaiting_root_disk(vm: VmRecord) -> VmRecord:
         report=VmReport(message="rebuilding the root disk", power_generation=vm.power_generation),
         root_disk_created=False,
         firmware_state=UNSET,
+        first_static_address=UNSET,
+        logins=UNSET,
         recovery=vm.recovery and replace(vm.recovery, verification=UNSET),
     )
 

@@ -20,6 +20,13 @@ from blixard.model.replicated.health import NodeHealth, ReportHealth
 from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.logins import (
+    Accounts,
+    LoginChange,
+    LoginProgress,
+    Logins,
+    ReportLogins,
+)
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.members import (
     EnrolmentRecord,
@@ -254,6 +261,11 @@ def _live_changes(log: Log) -> None:
     log.refuse(applied, "h2")
     log.accept(replace(applied, state=ChangeState.FAILED, reason="no bridge"), vm.node)
     log.accept(applied, vm.node)
+    logins = LoginChange(Accounts(), before=Logins(password="a"), after=Logins(password="b"))
+    log.accept(c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision + 1, spec=spec, logins=logins))
+    log.refuse(ReportLogins(vm.uuid, vm.revision + 1, LoginProgress.APPLIED), vm.node)
+    for progress in LoginProgress:
+        log.accept(ReportLogins(vm.uuid, vm.revision + 2, progress), vm.node)
 
 
 def _machine_layouts(log: Log) -> None:

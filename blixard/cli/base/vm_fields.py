@@ -71,7 +71,7 @@ _OTHER_FLAGS = {
     Group.CPU_AND_MEMORY: "--platform",
     Group.STORAGE: "--volume --no-volumes --snapshot",
     Group.NETWORK: "--nic --no-nics --no-network-config --network",
-    Group.FIRST_BOOT: "--user --ssh-key --password --packages",
+    Group.FIRST_BOOT: "--user --ssh-key --password --packages --first-boot-only",
     Group.PLACEMENT: "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",
     Group.REPLICATION: "--copies --copy-every --data-lost",

@@ -79,6 +79,14 @@ Packages = Annotated[
         "--packages", metavar="NAME,...", help="Packages to install at the first boot. Repeatable."
     ),
 ]
+FirstBootOnly = Annotated[
+    bool,
+    typer.Option(
+        "--first-boot-only",
+        help="Store the user-data for the next first boot only. A guest that has booted keeps "
+        "its SSH keys and password.",
+    ),
+]
 
 
 def build_user_data(

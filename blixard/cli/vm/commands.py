@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Any
 
@@ -39,8 +40,6 @@ from blixard.model.pending_change import ChangeState
 from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DesiredState, NicSpec, Vm, WaitCondition
-
-FIRST_BOOT_NOTE = "cloud-init reads user-data only at the first boot"
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the VM.")]
 
@@ -218,6 +217,7 @@ async def update(
     password: cloud_init.Password = None,
     packages: cloud_init.Packages = None,
     user_data: vm_fields.UserData = None,
+    first_boot_only: cloud_init.FirstBootOnly = False,
     platform: Annotated[
         PlatformWish | None,
         typer.Option(
@@ -250,7 +250,8 @@ async def update(
     retry a change that has failed.
 
     --ssh-key, --user, --password, --packages and --user-data together replace all of the VM's
-    user-data, which a rebuild installs.
+    user-data. A guest that has booted gets the SSH keys and the password through its guest agent,
+    and everything else at its next first boot, such as after a rebuild.
 
     Examples:
         blixard vm update web1 --vcpus 4 --memory 8GiB
@@ -307,17 +308,19 @@ async def update(
         data_lost=data_lost,
         add_labels=mapping(add_label, "--add-label"),
         remove_labels=remove_label or (),
+        first_boot_only=first_boot_only,
     )
     vm = await after_volume_moves(call, wait_timeout)
     is_retry = _has_failed_change(before) and not _has_failed_change(vm)
+    user_data_changed = vm.user_data_sha256 != before.user_data_sha256 or (
+        "user_data" in mask and vm.revision != before.revision
+    )
+    fields = (*mask, "platform") if platform else mask
     if wait:
         with vm_spinner(session, f"changing {name}", name):
             vm = await session.client.wait_vm_update(
-                vm,
-                (*mask, "platform") if platform else mask,
-                timeout_seconds=effective_timeout(wait_timeout),
+                vm, fields, timeout_seconds=effective_timeout(wait_timeout)
             )
-    user_data_changed = vm.user_data_sha256 != before.user_data_sha256
     changed = (
         is_retry
         or user_data_changed
@@ -328,9 +331,16 @@ async def update(
         done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
     elif not changed and backups_from not in {"", vm.tenant}:
         done = f"owned by tenant {vm.tenant}"  # The daemon's warnings say which backups have moved.
-    restart_hint = "; restart it to apply the change" if vm.status.reboot_required else ""
-    lines = [FIRST_BOOT_NOTE] if user_data_changed else []
-    session.show_result(vm, f"{name} is {done}{restart_hint}", *lines, *_pending_lines(vm))
+    session.show_result(vm, f"{name} is {done}{_restart_hint(vm, fields)}", *_pending_lines(vm))
+
+
+def _restart_hint(vm: Vm, fields: Sequence[str]) -> str:
+    """Ask for a restart, unless only other settings than `fields` need it."""
+    for change in vm.status.pending_changes:
+        is_own = not change.fields or not set(fields).isdisjoint(change.fields)
+        if change.state is ChangeState.RESTART_REQUIRED and is_own:
+            return f"; restart it: {change.message}"
+    return ""
 
 
 def _has_failed_change(vm: Vm) -> bool:

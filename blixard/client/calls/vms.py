@@ -71,6 +71,7 @@ class VmCalls(Calls):
         data_lost: bool = False,
         add_labels: Mapping[str, str] | None = None,
         remove_labels: Sequence[str] = (),
+        first_boot_only: bool = False,
     ) -> Vm:
         """Update the fields of a VM that `update_mask` names, or all non-empty fields.
 
@@ -83,8 +84,10 @@ class VmCalls(Calls):
         :param add_labels: labels to set, without changing the VM's other labels.
         :param remove_labels: the keys of labels to remove.
         :param backups_from: the former tenant whose backups and old disks follow the VM.
+        :param first_boot_only: leave the SSH keys and the password of a booted guest unchanged.
         """
         request = r.UpdateVmRequest(
+            first_boot_only=first_boot_only,
             spec=spec,
             update_mask=tuple(update_mask),
             new_tenant=new_tenant,
@@ -119,6 +122,7 @@ class VmCalls(Calls):
         add_labels: Mapping[str, str] | None = None,
         remove_labels: Sequence[str] = (),
         selector: Mapping[str, str] | None = None,
+        first_boot_only: bool = False,
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -133,8 +137,10 @@ class VmCalls(Calls):
         :param remove_labels: the keys of labels to remove.
         :param backups_from: the former tenant whose backups and old disks follow the VM.
         :param selector: fail if the VM exists and has one of these labels with another value.
+        :param first_boot_only: leave the SSH keys and the password of a booted guest unchanged.
         """
         request = r.ApplyVmRequest(
+            first_boot_only=first_boot_only,
             spec=spec,
             state=state,
             update_mask=tuple(update_mask),
@@ -264,26 +270,27 @@ class VmCalls(Calls):
         """Wait until the node has applied an update, and return the VM.
 
         Changes that have to wait, such as for a restart, remain in `status.pending_changes`.
+        SSH keys or a password that cannot reach the guest stay pending too, but raise the error.
 
         :param vm: the result of `update_vm` or `apply_vm`.
         :param fields: ignore the changes of other fields, which earlier updates have left.
         :raises BlixardError: FAILED_PRECONDITION with the node's reason; DEADLINE_EXCEEDED.
         """
-        if _changes(vm, fields, ChangeState.APPLYING):
+        if any(change.state is ChangeState.APPLYING for change in _changes(vm, fields)):
             reply = await self.wait_vm(
                 vm.spec.name, [WaitCondition.UPDATED], timeout_seconds=timeout_seconds
             )
             vm = present(reply.vm, "vm")
-        if failed := _changes(vm, fields, ChangeState.FAILED):
+        if failed := [change for change in _changes(vm, fields) if change.is_failure]:
             raise failed[0].as_error(vm.spec.name)
         return vm
 
 
-def _changes(vm: Vm, fields: Sequence[str] | None, state: ChangeState) -> list[PendingChange]:
+def _changes(vm: Vm, fields: Sequence[str] | None) -> list[PendingChange]:
     return [
         change
         for change in vm.status.pending_changes
-        if change.state is state and (fields is None or set(fields).intersection(change.fields))
+        if fields is None or set(fields).intersection(change.fields)
     ]
 
 

@@ -49,6 +49,7 @@ from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
 from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
+from blixard.reconcile.vm.logins import LoginLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.vm.retention_loop import RetentionLoop
 from blixard.reconcile.volume_files import VolumeFiles
@@ -213,6 +214,7 @@ class VmLoops:
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
+        self._logins = LoginLoop(ports, on_failure=on_failure)
         self._devices = DeviceLoop(ports, on_failure=on_failure)
         self._full_disks = FullDiskLoop(ports, on_failure=on_failure)
         self.disk_errors = self._full_disks.disk_errors
@@ -299,6 +301,7 @@ class VmLoops:
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
+        self._logins.start()
         self._full_disks.start()
         self._retention.start()
         self._devices.start()
@@ -314,6 +317,7 @@ class VmLoops:
             self._vms,
             self._migrations,
             self._crash_restarts,
+            self._logins,
             self._full_disks,
         )
         await asyncio.gather(*(loop.close() for loop in loops))
@@ -330,6 +334,7 @@ class VmLoops:
                 self._migrations,
                 self._autostart,
                 self._crash_restarts,
+                self._logins,
                 self._full_disks,
                 self._no_quorum_starter,
                 self._old_disks,

@@ -7,7 +7,7 @@ resources.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -139,3 +139,14 @@ class GuestAgentBackend(Protocol):
         Raises NOT_FOUND if the path does not exist, and INVALID_ARGUMENT if the path is not a
         directory. Both errors have the field ``directory``.
         """
+
+    async def read_ssh_keys(self, uuid: str, user: str) -> tuple[str, ...]:
+        """Return the lines of a user's authorized_keys file; none without the file or user."""
+
+    async def change_ssh_keys(
+        self, uuid: str, user: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()
+    ) -> None:
+        """Add lines to a user's authorized_keys file, and then remove lines. Others are kept."""
+
+    async def set_password(self, uuid: str, user: str, password: str, *, is_hash: bool) -> None:
+        """Set a user's password, or its hash in the format of /etc/shadow."""

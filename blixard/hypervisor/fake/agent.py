@@ -11,7 +11,7 @@ import io
 import posixpath
 import shlex
 import tarfile
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from blixard.cloud_init.result import RESULT_PATH
@@ -41,7 +41,12 @@ class _File(NamedTuple):
     link: str = ""
 
 
-_BOOT_FILES = {RESULT_PATH: _File(b'{"v1": {"errors": []}}', 0o644)}
+_BOOT_FILES = {
+    RESULT_PATH: _File(b'{"v1": {"errors": []}}', 0o644),
+    "/run/cloud-init/instance-data-sensitive.json": _File(
+        b'{"merged_system_cfg": {"system_info": {"default_user": {"name": "debian"}}}}', 0o600
+    ),
+}
 """What a guest has written by the time its agent answers."""
 
 
@@ -181,6 +186,27 @@ class FakeAgents:
             self._check(uuid)
             yield archive.content[offset : offset + READ_BYTES]
         yield _file_metadata(archive)
+
+    def read_ssh_keys(self, uuid: str, user: str) -> tuple[str, ...]:
+        """See GuestAgentBackend. Every user exists, and a boot adds no keys."""
+        self._check(uuid)
+        file = self._files.get(uuid, {}).get(f"/home/{user}/.ssh/authorized_keys")
+        return tuple(file.content.decode().splitlines()) if file else ()
+
+    def change_ssh_keys(
+        self, uuid: str, user: str, add: Sequence[str], remove: Sequence[str]
+    ) -> None:
+        """See GuestAgentBackend."""
+        lines = dict.fromkeys((*self.read_ssh_keys(uuid, user), *add))
+        content = "".join(f"{line}\n" for line in lines if line not in remove).encode()
+        files = self._files.setdefault(uuid, {})
+        files[f"/home/{user}/.ssh/authorized_keys"] = _File(content, 0o600)
+
+    def set_password(self, uuid: str, user: str, password: str) -> None:
+        """Write the password to /etc/shadow, which then has no other user."""
+        self._check(uuid)
+        content = f"{user}:{password}\n".encode()
+        self._files.setdefault(uuid, {})["/etc/shadow"] = _File(content, 0o600)
 
     def _is_directory(self, uuid: str, path: str) -> bool:
         file = self._files.get(uuid, {}).get(path)

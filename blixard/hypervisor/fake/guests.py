@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, ConsoleStream
@@ -81,3 +81,17 @@ class FakeGuests(FakeDomains):
     def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         self._begin_call("read_directory", check_uuid(uuid))
         return self._agents.read_directory(uuid, path)
+
+    async def read_ssh_keys(self, uuid: str, user: str) -> tuple[str, ...]:
+        self._begin_call("read_ssh_keys", check_uuid(uuid))
+        return self._agents.read_ssh_keys(uuid, user)
+
+    async def change_ssh_keys(
+        self, uuid: str, user: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()
+    ) -> None:
+        self._begin_call("change_ssh_keys", check_uuid(uuid))
+        self._agents.change_ssh_keys(uuid, user, add, remove)
+
+    async def set_password(self, uuid: str, user: str, password: str, *, is_hash: bool) -> None:
+        self._begin_call("set_password", check_uuid(uuid))
+        self._agents.set_password(uuid, user, password)

@@ -19,8 +19,9 @@ def apply_resize(booted: Domain, desired: Domain, *, has_balloon: bool) -> Domai
 
     :param booted: the running domain, with the limits that it was started with.
     """
-    vcpus = min(desired.vcpus, booted.max_vcpus) if desired.max_vcpus else 0
-    memory_mib = booted.memory_mib
-    if has_balloon and desired.max_memory_mib:
-        memory_mib = min(desired.memory_mib, booted.max_memory_mib or booted.memory_mib)
+    vcpus = min(desired.vcpus, booted.max_vcpus)
+    limit_mib = booted.max_memory_mib or booted.memory_mib
+    memory_mib = min(desired.memory_mib, limit_mib) if has_balloon else booted.memory_mib
+    if memory_mib < limit_mib:
+        booted = replace(booted, max_memory_mib=limit_mib)
     return replace(booted, vcpus=max(booted.vcpus, vcpus), memory_mib=memory_mib)

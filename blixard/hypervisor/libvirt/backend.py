@@ -216,6 +216,9 @@ class LibvirtBackend:
         self.read_from_guest = agents.read
         self.write_directory = agents.write_directory
         self.read_directory = agents.read_directory
+        self.read_ssh_keys = agents.read_ssh_keys
+        self.change_ssh_keys = agents.change_ssh_keys
+        self.set_password = agents.set_password
 
     def _bind_disks(self, disks: DiskCalls, copies: CopyCalls) -> None:
         self.grow_disk = disks.grow_disk

@@ -63,6 +63,7 @@ from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.logins import LoginChange, ReportLogins
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
@@ -156,7 +157,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
 
     `user_data` is the new user-data, None to remove it, or UNSET to keep it. The scheduler builds
     the command with the user-data as clear text in `spec`. Before proposing the command, the node
-    encrypts that text and moves it to `user_data`.
+    encrypts that text and moves it to `user_data`. `logins` is set if the guest has booted.
 
     `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
     needs: see :mod:`blixard.state.vm.tenant_transfer`. `platform` is the number of the CPU baseline
@@ -183,6 +184,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     again: bool | UnsetType = UNSET
     drivers_sha256: str | UnsetType = UNSET
     backup_transfer: BackupTransfer | UnsetType = UNSET
+    logins: LoginChange | UnsetType = UNSET
 
     def drivers_after(self, vm: VmRecord) -> str | UnsetType:
         """Return the SHA-256 of the drivers image that the VM has after the change."""
@@ -767,6 +769,7 @@ Body = (
     | FinishLiveCopy
     | CancelLiveCopy
     | ReportLiveChange
+    | ReportLogins
     | ReportLayout
     | CloneMade
     | ImportVm

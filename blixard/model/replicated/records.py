@@ -25,14 +25,17 @@ from blixard.model.host_cpu import HostCpu, HostOffer, RunningCpu
 from blixard.model.image import EMPTY_BASE_SHA256, ImageFormat, Placing, SourceFile
 from blixard.model.machine_layout import MachineLayout
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
+from blixard.model.replicated import former_settings as former
 from blixard.model.replicated.ceph_clients import CephClients
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.devices import ReleasingDevices
 from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.firmware_state import FirmwareStateRecord
+from blixard.model.replicated.former_settings import FirstStaticAddress, FormerSettings
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.logins import LoginRecord
 from blixard.model.replicated.rollbacks import Captures, Rollback
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord, SnapshotScope
@@ -225,6 +228,12 @@ class VmRecord(Value, frozen=True):
 
     `captures` lists the disks that have capture markers, and `rollback` the disks that have gone
     back in time. Both are always UNSET before level 23.
+
+    `former_settings` are the settings with which the guest or a snapshot may have started, oldest
+    first. `first_static_address` is set until the guest has such an address. `logins` is UNSET
+    while the guest has the logins of its first boot. `first_boot_generation` is the first power
+    generation in which the root disk may have booted; UNSET for 1. All four are always UNSET before
+    level 24.
     """
 
     name: str
@@ -291,6 +300,10 @@ class VmRecord(Value, frozen=True):
     captures: Captures | UnsetType = UNSET
     rollback: Rollback | UnsetType = UNSET
     diverged_replicas: tuple[OldDiskRecord, ...] | UnsetType = UNSET
+    former_settings: tuple[FormerSettings, ...] | UnsetType = UNSET
+    first_static_address: FirstStaticAddress | UnsetType = UNSET
+    logins: LoginRecord | UnsetType = UNSET
+    first_boot_generation: int | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:
@@ -393,7 +406,35 @@ class VmRecord(Value, frozen=True):
     @property
     def reboot_required(self) -> bool:
         """Whether the running guest must be restarted for a change to take effect."""
-        return 0 < self.report.boot_revision < self.needs_boot_of
+        boot, history = self.report.boot_revision, self.former_settings or ()
+        if not boot or (boot >= self.needs_boot_of and not self.first_static_address):
+            return False
+        return bool(self.restart_fields) or not former.explains(history, boot, self.needs_boot_of)
+
+    @property
+    def restart_fields(self) -> tuple[str, ...]:
+        """The settings that the running guest lacks until its next start, as far as known."""
+        boot = self.report.boot_revision
+        names = ["nics"] if boot and self.first_static_address else []
+        if started := boot and former.settings_at(self.former_settings or (), boot):
+            vcpus = self.report.vcpus or started.spec.vcpus
+            names += former.restart_fields(started.spec, self.spec, vcpus=vcpus, uuid=self.uuid)
+            if started.spec.devices and self.releasing_devices:  # the same class, another device
+                names.append("devices")
+            if started.platform != (self.platform or 0):
+                names.append("platform")
+        return tuple(sorted(set(names)))
+
+    @property
+    def has_booted(self) -> bool:
+        """Whether the guest may have had its first boot. A start counts once it is requested."""
+        first = self.first_boot_generation
+        return self.power_generation >= (1 if first is UNSET else first)
+
+    @property
+    def pending_logins(self) -> tuple[str, ...]:
+        """Which of the stored SSH keys and the stored password the guest has yet to get."""
+        return self.logins.pending if self.logins else ()
 
     @property
     def needs_boot_of(self) -> int:

@@ -49,6 +49,7 @@ class UpdateVmRequest(Value, frozen=True):
     add_labels: dict[str, str] = field(default_factory=dict)
     remove_labels: tuple[str, ...] = ()
     backups_from: str = ""
+    first_boot_only: bool = False
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -86,6 +87,7 @@ class ApplyVmRequest(Value, frozen=True):
     remove_labels: tuple[str, ...] = ()
     selector: dict[str, str] = field(default_factory=dict)
     backups_from: str = ""
+    first_boot_only: bool = False
 
 
 class ApplyVmReply(Value, frozen=True):
@@ -104,6 +106,7 @@ class ApplyVmReply(Value, frozen=True):
     warnings: tuple[str, ...] = ()
     nodes: tuple[NodeVerdict, ...] = ()
     planned: Vm | None = None
+    restart_fields: tuple[str, ...] = ()
 
 
 class RenameVmRequest(Value, frozen=True):

@@ -16,7 +16,7 @@ from blixard.model.vm import USER_NETWORK
 
 def reported_addresses(vm: VmRecord, observed: Observation, boot_revision: int) -> tuple[str, ...]:
     """Return the addresses of a guest that has started with the definition `boot_revision`."""
-    static = () if vm.spec.network_config else vm.spec.static_ips
+    static = () if vm.spec.network_config or vm.first_static_address else vm.spec.static_ips
     nics = [nic for nic in vm.spec.nics if nic.network != USER_NETWORK]
     addresses = observed.addresses
     if not (observed.agent_connected and addresses):

@@ -7,16 +7,15 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from blixard.cloud_init.network import RENEW_MACHINE_ID, uses_dhcp_in_version_1
-from blixard.foreign_vms.seed import DISABLE_CLOUD_INIT, FIRST_BOOT_EFFECTS
+from blixard.foreign_vms.seed import FIRST_BOOT_EFFECTS
+from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import GuestOs
-from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import (
     BUILT_IN_NETWORKS,
     CloudInitSeed,
     DhcpIdentifier,
     NicSpec,
     VmSpec,
-    VmState,
 )
 from blixard.scheduler.vm.nics import fresh_nics
 from blixard.state.cluster import ClusterState
@@ -103,26 +102,16 @@ def copy_warnings(original: VmSpec, copy: VmSpec) -> tuple[str, ...]:
     return tuple(warnings)
 
 
-def user_data_warnings(vm: VmRecord) -> Iterator[str]:
-    """Yield a warning about new user-data if the guest has had its first boot."""
-    if vm.report.power_generation and vm.report.state is not VmState.CREATING:
-        yield (
-            f"{vm.name} has already booted, so the guest does not apply the new user-data, "
-            "including SSH keys, password and packages. To apply it, run 'cloud-init clean' in "
-            f"the guest, and then 'blixard vm restart {vm.name}'. That replaces the SSH host keys, "
-            "repeats runcmd and removes no authorized key: change keys in the guest instead, for "
-            "example with ansible.posix.authorized_key"
-        )
-
-
-def seed_warnings(
-    old: VmSpec, new: VmSpec, *, had_user_data: bool, has_user_data: bool
-) -> Iterator[str]:
-    """Yield a warning if a change adds the seed."""
-    if new.has_seed(has_user_data=has_user_data) and not old.has_seed(has_user_data=had_user_data):
-        yield (
-            f"{new.name} gets a cloud-init seed at its next start, so {FIRST_BOOT_EFFECTS}: to "
-            f"prevent that, undo this change, or {DISABLE_CLOUD_INIT}"
+def check_new_seed(old: VmSpec, new: VmSpec, *, had_user_data: bool, has_user_data: bool) -> None:
+    """Refuse a change that gives an imported guest a seed, unless the request asks for the seed."""
+    is_implied = new.cloud_init_seed is CloudInitSeed.AUTO
+    gets_seed = new.has_seed(has_user_data=has_user_data)
+    if is_implied and gets_seed and not old.has_seed(has_user_data=had_user_data):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"this change needs a cloud-init seed, which {new.name} does not have. With a seed, "
+            f"{FIRST_BOOT_EFFECTS}: to accept that, also set cloud_init_seed to always",
+            field="spec.cloud_init_seed",
         )
 
 

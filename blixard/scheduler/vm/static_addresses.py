@@ -74,12 +74,6 @@ def change_warnings(state: ClusterState, old: VmSpec | None, new: VmSpec) -> Ite
     if old is None:
         return
     yield from _lost_gateway_warnings(old, new)
-    if new.static_ips and not old.static_ips:
-        yield (
-            f"if {new.name} has already booted without a static address, cloud-init applies the "
-            "address only at the second start from now: restart the VM, wait for cloud-init, and "
-            "restart the VM again"
-        )
     with_dhcp = {nic.mac for nic in new.nics if not nic.static_addresses}
     for nic in old.nics:
         if nic.static_addresses and nic.mac in with_dhcp:

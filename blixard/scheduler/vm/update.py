@@ -38,6 +38,7 @@ from blixard.scheduler.vm import (
     ha_checks,
     hardware,
     identity,
+    logins,
     nics,
     spec_checks,
     static_addresses,
@@ -56,7 +57,7 @@ from blixard.scheduler.vm.tenant_transfer import (
 )
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.failover import ha_warnings
-from blixard.state.vm import retention
+from blixard.state.vm import restarts, retention
 from blixard.state.vm.snapshots import volume_change_blocker
 
 _EMPTY = VmSpec()
@@ -88,6 +89,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
     - `selector`: labels for which an existing VM must not have other values.
     - `may_move_volumes`: the caller first moves the volumes that `moves_before` returns.
+    - `first_boot_only`: a booted guest does not get the SSH keys and the password of the user-data.
+    - `compare_user_data`: set if `user_data` is given for a VM that may exist.
     """
 
     spec: VmSpec
@@ -116,6 +119,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     backups_from: str = ""
     log_position: DataVersion = UNVERSIONED
     may_move_volumes: bool = False
+    first_boot_only: bool = False
+    compare_user_data: logins.CompareUserData | None = None
 
 
 @dataclass(frozen=True)
@@ -128,9 +133,6 @@ class _PowerChange:
 
 
 _ON = frozenset({VmState.RUNNING, VmState.STARTING, VmState.MIGRATING})
-
-_UPDATE_ACTIONS = {"user_data": "update user_data, which cloud-init reads only at first boot"}
-"""Action texts for updates whose effect is not obvious from the field name."""
 
 _NO_TRANSFER = TenantTransfer((), ())
 _START = _PowerChange("start", Power.RUNNING)
@@ -169,6 +171,7 @@ class VmPlan(Struct, frozen=True, kw_only=True):
     after: DeclaredVm | None = None
     actions: tuple[str, ...] = ()
     reboot_required: bool = False
+    restart_fields: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     nodes: tuple[NodeVerdict, ...] = ()
 
@@ -343,20 +346,20 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     backups = plan_backup_transfer(
         state, record, desired.backups_from, new_owner or owner, desired.log_position
     )
+    login_plan = _plan_logins(state, record, desired)
+    if login_plan.change and not user_data_changed:
+        retried = list(dict.fromkeys([*retried, "user_data"]))
     if (
         not (changed or retried or backups)
         and power_change is None
         and not new_owner
         and same_platform_and_home
     ):
-        reboot_required = on and record.reboot_required
-        return VmPlan(body=None, before=before, after=before, reboot_required=reboot_required)
-    actions = [_UPDATE_ACTIONS.get(field.name, f"update {field.name}") for field in changed]
+        return _with_restart(VmPlan(body=None, before=before, after=before), record, None)
+    actions = [f"update {field.name}" for field in changed]
     actions += [f"update {name}" for name in retried]
-    needs_reboot = any(change_of(field, record.spec, spec) is Change.REBOOT for field in changed)
     if new_platform is not msgspec.UNSET:
         actions.append("update platform")
-        needs_reboot = True
     if home is not msgspec.UNSET:
         actions.append("update home")
         before = before._replace(home=record.home or ANY_NODE)
@@ -368,7 +371,6 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         actions += transfer.actions
         before = before._replace(tenant=record.owner)
     actions += [f"take the backups and old disks from tenant {backups.source}"] if backups else []
-    rebooted = power_change is _STOP or power_change is _RESTART
     body = c.ChangeVm(
         uuid=record.uuid,
         expect_revision=record.revision,
@@ -386,17 +388,20 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         tenant=new_owner or msgspec.UNSET,
         backup_transfer=backups or msgspec.UNSET,
         home=home,
+        logins=login_plan.change,
     )
     power = current_power if power_change is None else power_change.power
     fingerprint = desired.user_data if user_data_changed else record.user_data_fingerprint
-    return VmPlan(
+    identity.check_new_seed(
+        record.spec, spec, had_user_data=bool(before.user_data), has_user_data=bool(fingerprint)
+    )
+    planned = VmPlan(
         body=body,
         before=before,
         after=DeclaredVm(
             spec, power, fingerprint, new_owner, "" if home is msgspec.UNSET else desired.home
         ),
         actions=tuple(actions),
-        reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
         warnings=(
             *transfer.warnings,
             *request_warnings(state, record, body),
@@ -406,16 +411,34 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
-            *(identity.user_data_warnings(record) if user_data_changed else ()),
+            *login_plan.warnings,
             *static_addresses.change_warnings(state, record.spec, spec),
-            *identity.seed_warnings(
-                record.spec,
-                spec,
-                had_user_data=bool(before.user_data),
-                has_user_data=bool(fingerprint),
-            ),
         ),
     )
+    predicted = restarts.predict(state, record, spec, changed, new_platform)
+    return _with_restart(planned, predicted, power_change)
+
+
+def _plan_logins(state: ClusterState, record: VmRecord, desired: DesiredVm) -> logins.LoginPlan:
+    only = desired.first_boot_only
+    if desired.compare_user_data is None or not logins.needs_comparison(
+        record, desired.user_data, first_boot_only=only
+    ):
+        return logins.LoginPlan()
+    difference = desired.compare_user_data(record)
+    return logins.plan_logins(state, record, difference, first_boot_only=only)
+
+
+def _with_restart(planned: VmPlan, vm: VmRecord, power_change: _PowerChange | None) -> VmPlan:
+    """Add the restart that `vm` still needs once the power change has been carried out."""
+    if power_change is _STOP:
+        return planned
+    if power_change is _RESTART or power_change is _START:
+        first = vm.first_static_address
+        if first is msgspec.UNSET or first.starts_left == 1:
+            return planned
+        return replace(planned, reboot_required=True, restart_fields=("nics",))
+    return replace(planned, reboot_required=vm.reboot_required, restart_fields=vm.restart_fields)
 
 
 def _new_home_node(record: VmRecord, desired: DesiredVm) -> str | msgspec.UnsetType:

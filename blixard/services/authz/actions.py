@@ -40,7 +40,7 @@ from blixard.state.backup import restores
 from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
 from blixard.state.undelete import undeleted_record
-from blixard.state.vm import retention
+from blixard.state.vm import logins, retention
 from blixard.state.vm.tenant_transfer import transferred_images
 
 GET_IMAGE = "VmImageService/GetVmImage"
@@ -140,7 +140,10 @@ def _new_vm_actions(state: ClusterState, vm: VmRecord, method: str) -> Iterator[
 def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[Action]:
     record = state.vms[body.uuid]
     vm, update = resource_of(record), "VmService/UpdateVm"
-    has_other_changes = body.user_data is not UNSET or body.platform is not UNSET
+    has_other_changes = (body.user_data, body.platform, body.logins) != (UNSET, UNSET, UNSET)
+    if body.logins is not UNSET and logins.after_change(record, body.logins).pending:
+        # A key or a password in a running guest gives the same access as a command there.
+        yield Action("VmService/ExecInVm", vm, required=True)
     is_retry = record.live_change is not UNSET and body.power is None and not body.new_name
     if has_other_changes or is_retry or differing(record.spec, body.spec):
         yield Action(update, vm)

@@ -34,6 +34,7 @@ from blixard.services.replication.fencing import Fence
 from blixard.services.validation import images as image_checks
 from blixard.state.backup import restores as rules
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import new_location
 from blixard.state.vm import addresses
@@ -149,6 +150,10 @@ class RestorePlan:
                 network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics),
             ),
             tenant=stored_tenant(self._tenant),
+            # With its former instance ID, the guest has no further first boot.
+            first_boot_generation=0
+            if self.uuid == self.backup.uuid and upgrade_is_finished(state)
+            else UNSET,
             restoring=Restoring(
                 id=self.staging_id,
                 store=self.backup.store,

@@ -144,6 +144,8 @@ def _classify_working(facts: Facts, vm: VmRecord) -> Iterator[ProblemKind]:
         yield ProblemKind.HA_VM_UNPROTECTED
     if _change_failures(facts, vm):
         yield ProblemKind.VM_CHANGE_FAILED
+    if (logins := pending_changes.login_change(vm, facts.state)) and logins.is_failure:
+        yield ProblemKind.VM_LOGINS_PENDING
     if vm.reboot_required:
         yield ProblemKind.VM_RESTART_REQUIRED
 
@@ -243,11 +245,21 @@ def _failed_change(facts: Facts, vm: VmRecord) -> _Explanation:
     )
 
 
+def _pending_logins(facts: Facts, vm: VmRecord) -> _Explanation:
+    change = pending_changes.login_change(vm, facts.state)
+    assert change is not None, "the VM has pending logins"
+    remedy = "install and start qemu-guest-agent in the guest, or restore the previous setting"
+    if vm.state is not VmState.RUNNING:
+        remedy = "start or resume the VM, or restore the previous setting"
+    return _Explanation("still has its former SSH keys or password", change.message, remedy)
+
+
 def _pending_restart(facts: Facts, vm: VmRecord) -> _Explanation:
     remedy = "restart the VM once it runs on a node that is not cordoned"
     if vm.state is VmState.RUNNING and vm.node not in facts.state.cordons:
         remedy = f"run 'blixard vm restart {vm.name}'"
-    return _Explanation("needs a restart to apply changes", remedy=remedy)
+    detail = pending_changes.restart_change(vm).message
+    return _Explanation("needs a restart to apply changes", detail, remedy)
 
 
 def _waiting_deletion(facts: Facts, vm: VmRecord) -> _Explanation:
@@ -271,5 +283,6 @@ _KINDS: dict[ProblemKind, tuple[Severity, Callable[[Facts, VmRecord], _Explanati
     ProblemKind.HA_VM_UNPROTECTED: (Severity.WARNING, _unprotected),
     ProblemKind.VM_DELETION_WAITING: (Severity.WARNING, _waiting_deletion),
     ProblemKind.VM_CHANGE_FAILED: (Severity.WARNING, _failed_change),
+    ProblemKind.VM_LOGINS_PENDING: (Severity.WARNING, _pending_logins),
     ProblemKind.VM_RESTART_REQUIRED: (Severity.INFO, _pending_restart),
 }

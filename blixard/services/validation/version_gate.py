@@ -22,6 +22,8 @@ from blixard.state.feature_levels import is_too_old_to_serve, nodes_to_upgrade, 
 NEW_METHODS: frozenset[str] = frozenset()
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    r.UpdateVmRequest: frozenset({"first_boot_only"}),
+    r.ApplyVmRequest: frozenset({"first_boot_only"}),
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),

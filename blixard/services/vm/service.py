@@ -30,6 +30,7 @@ from blixard.services.importing.adopt import adopt_vm
 from blixard.services.importing.archive import import_vm
 from blixard.services.replication.last_copies import check_replication_change
 from blixard.services.views import records as views
+from blixard.services.vm.logins import with_comparison
 from blixard.services.vm.transfer_warnings import transfer_warnings
 from blixard.services.vm.volume_moves import commit_with_volumes, dry_run
 from blixard.services.vm.wait import wait_vm
@@ -44,6 +45,7 @@ class _ApplyMemo(Value, frozen=True):
     after: str
     actions: tuple[str, ...]
     reboot_required: bool
+    restart_fields: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class VmService:
@@ -135,7 +137,9 @@ class VmService:
             remove_labels=request.remove_labels,
             home=request.home,
             may_move_volumes=True,
+            first_boot_only=request.first_boot_only,
         )
+        desired = await with_comparison(ctx.node_ctx, desired)
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
         transfer = await transfer_warnings(ctx, desired)
@@ -165,7 +169,9 @@ class VmService:
             remove_labels=request.remove_labels,
             selector=request.selector,
             explain=request.dry_run,
+            first_boot_only=request.first_boot_only,
         )
+        desired = await with_comparison(ctx.node_ctx, desired)
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
         node_ctx = ctx.node_ctx
@@ -394,6 +400,7 @@ def _build_memo(planned: VmPlan) -> _ApplyMemo:
         after=before if planned.after is planned.before else views.vm_yaml(planned.after),
         actions=planned.actions,
         reboot_required=planned.reboot_required,
+        restart_fields=planned.restart_fields or msgspec.UNSET,
     )
 
 
@@ -407,4 +414,5 @@ def _apply_reply(
         actions=memo.actions,
         vm=None if record is None else views.vm(record, node_ctx.state),
         reboot_required=memo.reboot_required,
+        restart_fields=memo.restart_fields or (),
     )

@@ -31,6 +31,7 @@ from blixard.state.devices.reservation import takes_reserve
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
+from blixard.state.vm import restarts
 
 
 def update(before: ClusterState, after: ClusterState, command: c.Command) -> ClusterState:
@@ -136,6 +137,7 @@ def assign(state: ClusterState, uuid: str, old: VmRecord | None) -> ClusterState
         revision = vm.config_revision + 1
         if _definition(new, vm.node) != _definition(old, vm.node):
             new = replace(new, config_revision=revision, reboot_revision=UNSET)
+            new = restarts.with_assigned_devices(old, new)
         elif has_moved:
             # The target of a migration has defined the domain with its own devices. Snapshots
             # still name the devices of the source, so their definitions must count as outdated.

@@ -16,8 +16,7 @@ from blixard.model.vm_fields import differing
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.recovery.progress import with_origin
-from blixard.state.vm import live_changes
-from blixard.state.vm.lifecycle import with_updated_revisions
+from blixard.state.vm import live_changes, restarts
 from blixard.state.vm.noted_requests import DELETION, LABEL_PREFIX, differences, volume_differences
 
 _INDEPENDENT = frozenset(
@@ -47,7 +46,7 @@ def to_vm(state: ClusterState, vm: VmRecord) -> tuple[ClusterState, VmRecord]:
     if current is None:
         return _with_dropped(state, vm.uuid, origin, requests), vm
     if current.owner == vm.owner:
-        vm = _with_settings(current, vm, requests)
+        vm = _with_settings(state, current, vm, requests)
     dropped = requests.intersection(differences(current, vm))
     if DELETION in requests and current.deleting:
         is_busy = vm.moving or vm.restoring or vm.recovering or vm.clone_of or vm.live_copy
@@ -79,7 +78,9 @@ def to_volume(
     return _with_dropped(state, volume.uuid, origin, dropped), volume
 
 
-def _with_settings(current: VmRecord, vm: VmRecord, requests: Set[str]) -> VmRecord:
+def _with_settings(
+    state: ClusterState, current: VmRecord, vm: VmRecord, requests: Set[str]
+) -> VmRecord:
     different = set(differences(current, vm))
     labels = {name for name in different if name.startswith(LABEL_PREFIX)}
     names = requests & (_INDEPENDENT | _INTERDEPENDENT)
@@ -96,8 +97,8 @@ def _with_settings(current: VmRecord, vm: VmRecord, requests: Set[str]) -> VmRec
         **{name: getattr(current.spec, name) for name in names},
     )
     fields = [field for field in differing(vm.spec, spec) if field.name != "name"]
-    changed = with_updated_revisions(vm, replace(vm, name=spec.name, spec=spec), fields)
-    return live_changes.track(vm, changed, fields)
+    changed = restarts.with_updated_revisions(vm, replace(vm, name=spec.name, spec=spec), fields)
+    return live_changes.track(vm, restarts.track(state, state.level, vm, changed), fields)
 
 
 def _identity(vm: VmRecord) -> tuple[object, ...]:

@@ -6,8 +6,6 @@ that increases with each power request.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
@@ -18,7 +16,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState, may_follow
-from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
+from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import CHECKED_FIRST, Action, Activity
 from blixard.state.activities.traits import is_rebuilding
@@ -50,12 +48,13 @@ from blixard.state.vm import (
     forwards,
     generation_id,
     live_changes,
+    logins,
     lost_disks,
     permits,
+    restarts,
     retention,
     tenant_transfer,
 )
-from blixard.state.vm.machine_layout import has_own_machine_type
 from blixard.state.vm.noted_requests import DELETION, differences, with_requests
 from blixard.state.vm.snapshots import volume_change_blocker, with_later_volumes
 from blixard.state.vm.volumes import attach_volumes
@@ -183,9 +182,13 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
         fields.append(BY_NAME["user_data"])
-    changed = with_updated_revisions(vm, changed, fields)
+    if body.logins is not UNSET:
+        changed = replace(changed, logins=logins.after_change(vm, body.logins))
+    changed = restarts.with_updated_revisions(vm, changed, fields)
     if body.platform is not UNSET:
-        changed = _with_platform(state, vm, changed, body.platform)
+        platforms.check_exists(state, body.platform or UNSET)
+        changed = restarts.with_platform(state, vm, changed, body.platform)
+    changed = restarts.track(state, command.level, vm, changed)
     _check_activities(state, vm, changed, body)
     if command.level >= TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
         # The node may be starting the guest with the old spec and not have reported it yet. Until
@@ -279,30 +282,6 @@ def _is_immutable(field: Field, vm: VmRecord, command: c.Command, body: c.Change
     return change_of(field, vm.spec, body.spec) is Change.NEVER
 
 
-def with_updated_revisions(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
-    """Return `new` with its revisions updated for the spec `fields` that changed."""
-    if not any(redefines(field, old.spec, new.spec) for field in fields):
-        return new
-    reboot = any(change_of(field, old.spec, new.spec) is Change.REBOOT for field in fields)
-    return replace(
-        new,
-        config_revision=old.config_revision + 1,
-        reboot_revision=UNSET if reboot else old.needs_boot_of,
-    )
-
-
-def _with_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: int) -> VmRecord:
-    """Return `new` with CPU baseline `number` (0 for none), which applies at the next start."""
-    platform = number or UNSET
-    platforms.check_exists(state, platform)
-    if platform == old.platform and not has_own_machine_type(state, old):
-        return new
-    if new.layout:
-        new = replace(new, layout=replace(new.layout, machine="", platform=number))
-    revision = old.config_revision + 1
-    return replace(new, platform=platform, config_revision=revision, reboot_revision=UNSET)
-
-
 def _power_generations(body: c.ChangeVm) -> int:
     """Return how many power generations the change takes. A restart takes two: off, then on."""
     return 2 if body.action is PowerAction.RESTART else 1
@@ -360,6 +339,7 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
     reported = replace(vm, report=body.report, unexamined=body.unexamined)
+    reported = restarts.with_start_counted(vm, reported)
     reported = crashes.with_crash_recorded(vm, reported, state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)

@@ -33,7 +33,7 @@ from blixard.state.replay_levels import (
     TAKEN_LEVEL,
 )
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import generation_id, permits
+from blixard.state.vm import generation_id, logins, permits
 from blixard.state.vm.clones import (
     OFF_STATES,
     saved_memory_blocker,
@@ -176,6 +176,7 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleRes
         stop_timeout_seconds=0,
         action=PowerAction.REVERT,
         revert=RevertOrder(snapshot=old.name, memory=old.memory, boot_revision=old.boot_revision),
+        logins=logins.after_rollback(vm, old.created_at_ms),
         revision=vm.revision + 1,
     )
     return _put(state, generation_id.renewed_for_revert(state, reverting))

@@ -4,6 +4,7 @@ export { ChangeDialog } from "./change/change-dialog.js";
 export { dataPathFact, Plan, PlanList, STEP_NAMES } from "./change/plan.js";
 export { ChangePlan, ChangePreview, ChangeSection, Equivalents } from "./change/preview.js";
 export { useChange } from "./change/use-change.js";
+export { needsRestart } from "./change/vm-update.js";
 export { CopyBlock, CopyButton, Diff } from "./code.js";
 export { Dialog, openDialog } from "./dialog.js";
 export { Empty, ErrorState, errorText, Loaded, Loading, MessageLines, Notice } from "./feedback.js";

@@ -53,7 +53,7 @@ function clone({ spec, update_mask, state, clone_of, from_snapshot }) {
 }
 
 /** `context.before`: the VM's current spec, if known. `context.account`: see `mapSpec`. @type {Mapping} */
-function update({ spec, update_mask, new_name, new_tenant }, context) {
+function update({ spec, update_mask, new_name, new_tenant, first_boot_only }, context) {
   const { name } = spec;
   const { options, flags } = mapSpec(spec, update_mask, context.account);
   const commands = [];
@@ -64,11 +64,13 @@ function update({ spec, update_mask, new_name, new_tenant }, context) {
     commands.push(command("vm update", [name], { anywhere: true }));
   }
   if (!isEmpty(options) || new_tenant) {
-    commands.push(command("vm update", [name], { ...flags, tenant: new_tenant || undefined }));
+    const more = { tenant: new_tenant || undefined, "first-boot-only": first_boot_only };
+    commands.push(command("vm update", [name], { ...flags, ...more }));
   }
   if (new_name) commands.push(command("vm rename", [name, new_name]));
   const verb = new_name && isEmpty(options) ? "Rename" : "Update";
-  return { task: task(verb, name, "vm", { name, ...nonEmpty({ new_name, new_tenant }), ...options }), commands };
+  const others = nonEmpty({ new_name, new_tenant, first_boot_only });
+  return { task: task(verb, name, "vm", { name, ...others, ...options }), commands };
 }
 
 /** `context.isNew`: the VM does not exist yet. @type {Mapping} */

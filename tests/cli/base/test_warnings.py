@@ -47,7 +47,7 @@ async def test_a_warning_is_a_line_on_standard_error(
     data.write_text(TABS.replace("\t", "  "))
     result = await run("vm", "update", "web1", "--user-data", str(data))
     assert "'cloud-init clean' in the guest, and then 'blixard vm restart web1'" in result.err
-    assert "web1 is changed\n" in result.out and "first boot" in last_line(result)
+    assert last_line(result) == "web1 is changed"
     result = await run("vm", "update", "web1", "--user-data", str(data))
     assert last_line(result) == "web1 is unchanged"
 

@@ -113,8 +113,10 @@ async def test_delete_without_a_terminal_requires_yes(run: Run, cluster: ApiNode
 async def test_update_sends_only_the_given_options(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--label", "a=b")
     result = await run("vm", "update", "web1", "--memory", "1G", "--description", "")
-    assert result.out == "web1 is changed; restart it to apply the change\n"
+    hint = "restart it: the change of memory_mib takes effect at the next start"
+    assert result.out == f"web1 is changed; {hint}\n"
     assert set(cluster.request("UpdateVm").update_mask) == {"memory_mib", "description"}
+    assert (await run("vm", "update", "web1", "--description", "x")).out == "web1 is changed\n"
     await run("vm", "restart", "web1")
     assert (await run("vm", "update", "web1", "--no-labels")).out == "web1 is changed\n"
     assert cluster.vms["web1"].spec.labels == {}

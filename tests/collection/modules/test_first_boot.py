@@ -54,6 +54,20 @@ def test_first_boot_options_are_idempotent(task: Task) -> None:
         assert "$6$" not in str(result)
 
 
+def test_a_task_fails_until_the_guest_has_its_keys(task: Task) -> None:
+    task("vm", name="a", ssh_keys=[ANNA], state="started", **SMALL)
+    changed = task("vm", name="a", ssh_keys=[BEN])
+    assert changed["changed"] and "warnings" not in changed
+    task("vm", name="a", state="stopped")
+    for _ in ("first run", "second run"):
+        failed = task("vm", fails=True, name="a", ssh_keys=[ANNA])
+        assert "ssh_keys has not reached the guest" in failed["msg"]
+    assert task("vm", name="a", description="another setting")["changed"]
+    for is_changed in (True, False):
+        stored = task("vm", name="a", ssh_keys=[ANNA], first_boot_only=True)
+        assert stored["changed"] is is_changed and not stored["vm"]["status"]["pending_changes"]
+
+
 def test_errors_and_warnings_name_the_option(task: Task) -> None:
     failed = task("vm", fails=True, name="a", ssh_keys=[ANNA, ANNA[:40]], **SMALL)
     assert failed["msg"].startswith("ssh_keys[1]: line 1: the key is truncated")

@@ -81,7 +81,7 @@ HARMLESS = {
 }
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
-    "ignore_protection "
+    "ignore_protection first_boot_only "
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction discard_disks disk_only every exec_timeout fail_fast format full host_address "
     "host_is_off include "
@@ -159,6 +159,7 @@ def test_every_optional_option_is_classified(module: str) -> None:
                     "state",
                     "force",
                     "data_lost",
+                    "first_boot_only",
                     "on_image_change",
                 }
         paths = {path for path in paths if "." not in path}

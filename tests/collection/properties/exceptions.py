@@ -23,7 +23,7 @@ NOT_VARIED = {
     "names the resource": "*.name quota.tenant image.version token.session",
     "is covered by the actions and the deletions": "*.state vm.clone_of vm.new_name",
     "says how a task works, and is not stored": "*.wait *.wait_* *.force *.data_lost *.purge_* "
-    "*.on_image_change offsite_copy.allow_unencrypted "
+    "*.on_image_change *.first_boot_only offsite_copy.allow_unencrypted "
     "vm.stop_timeout vm.from_snapshot token.regenerate token.dest backup_schedule.node",
     "starts an operation whose result depends on the hosts": "cluster.raise_platform "
     "cluster.balance cluster.by_load cluster.moves",

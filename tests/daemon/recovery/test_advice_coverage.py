@@ -53,6 +53,7 @@ WITHOUT_COMMANDS = {
     "replica_damaged",
     "vm_change_failed",
     "vm_image_unavailable",
+    "vm_logins_pending",
     "volume_move_failed",
 }
 

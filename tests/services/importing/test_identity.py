@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model import requests as r
+from blixard.model.errors import BlixardError
 from blixard.model.machine_layout import nic_key
 from blixard.model.vm import CloudInitSeed, DesiredState, NicSpec, Power, VmSpec, WaitCondition
 from blixard.scheduler.vm import identity
@@ -55,8 +56,10 @@ async def test_only_a_clone_and_user_data_add_the_seed(empty: InProcessNode, con
     clone = r.CloneVmRequest(name="db", spec=VmSpec(name="db2"), power=Power.RUNNING)
     assert announces_first_boot((await empty.call("VmService/CloneVm", clone)).warnings)
     assert await sees_seed(empty, "db2")
-    changed = await empty.apply("db", user_data="#!/bin/sh\n", state=DesiredState.RESTARTED)
-    assert announces_first_boot(changed.warnings)
+    with pytest.raises(BlixardError, match="repeats the first boot"):
+        await empty.apply("db", user_data="#!/bin/sh\n")
+    mask = ("user_data", "cloud_init_seed")
+    await empty.apply("db", user_data="#!/bin/sh\n", update_mask=mask, state=DesiredState.RESTARTED)
     assert await sees_seed(empty)
 
 

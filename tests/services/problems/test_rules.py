@@ -38,6 +38,7 @@ from blixard.model.replicated.ha import SetHaArmed
 from blixard.model.replicated.health import BridgeLink, LinkFault, LinkRole, NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.logins import Accounts, LoginRecord, Logins
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
@@ -442,6 +443,9 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [put("volumes", "data", replace(DETACHED, move=VolumeMove("n1", "n2", "no space")))]),
     ("volume_move_failed", "volume/data", "previous pool",
      [World.add_pool, put("volumes", "data", NOT_MOVED)]),
+    ("vm_logins_pending", "vm/web", "qemu-guest-agent",
+     [vm(revision=3, logins=LoginRecord(Accounts(), Logins(password="b"), Logins(password="a"),
+                                        obstacle="no agent", obstacle_revision=3))]),
     ("vm_restart_required", "vm/web", "restart web",
      [report(boot_revision=1), vm(config_revision=2)]),
     ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),

@@ -82,7 +82,7 @@ async def test_static_addresses_replace_a_network_config(node: InProcessNode) ->
     reply = await node.apply(
         nics=NICS, dns_servers=DNS, update_mask=("network_config", "nics", "dns_servers")
     )
-    assert reply.reboot_required and "second start" in reply.warnings[0]
+    assert reply.restart_fields == ("dns_servers", "network_config", "nics")
     assert b"192.0.2.21/24" in seed(node)["network-config"] and "vendor-data" in seed(node)
     vm = node.vm("web1")
     earlier = replace(vm.spec, network_config="version: 2", nics=(NicSpec("lan"),))
@@ -144,7 +144,7 @@ async def test_changes_between_dhcp_and_static_warn(server: InProcessNode) -> No
     assert "gives up 192.0.2.21" in warning and "vendor-data" not in seed(server)
     assert (await refusal(server.apply(dns_servers=("192.0.2.35",)))).field == "spec.dns_servers"
     reply = await server.apply(nics=NICS, update_mask=("nics", "dns_servers"))
-    assert "without DNS servers" in reply.warnings[0] and "second start" in reply.warnings[1]
+    assert "without DNS servers" in reply.warnings[0] and reply.reboot_required
 
 
 async def test_likely_mistakes_warn(server: InProcessNode) -> None:

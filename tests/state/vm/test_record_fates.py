@@ -32,9 +32,11 @@ from blixard.model.replicated.firmware_state import (
     FirmwarePart,
     FirmwareStateRecord,
 )
+from blixard.model.replicated.former_settings import FirstStaticAddress, FormerSettings
 from blixard.model.replicated.handover import FailoverAttempt, HandoverRecord
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.logins import Accounts, LoginRecord, Logins
 from blixard.model.replicated.records import Cloning, Restoring, VmRecord, VmReport
 from blixard.model.replicated.rollbacks import Captures, Rollback
 from blixard.model.replicated.secret import Sealed
@@ -78,6 +80,7 @@ SNAPSHOTS = (SnapshotRecord(name="s", state=SnapshotState.READY),)
 REVERT = RevertOrder(snapshot="s", memory=False, boot_revision=0)
 HANDOVER = HandoverRecord(id=1, epoch=0, reason="", age_ms=1, stopped_at_ms=0, is_automatic=False)
 DEVICES = (DeviceAssignment(device_class="gpu", node="n1", devices=cards(1)),)
+LOGINS = LoginRecord(Accounts(), Logins(), Logins(), applied_at_ms={"ssh_keys": 7})
 RELEASING = ReleasingDevices(assignments=DEVICES, config_revision=7)
 
 FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
@@ -153,6 +156,11 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
         RESET,
         RESET,
     ),
+    "former_settings": ((FormerSettings(1, 2, BASE.spec, 0),), KEPT, RESET, RESET, KEPT),
+    "first_static_address": (FirstStaticAddress(2), KEPT, RESET, RESET, KEPT),
+    "first_boot_generation": (7, KEPT, RESET, RESET, KEPT),
+    # The replica may lack a change that was applied after it was taken.
+    "logins": (LOGINS, NEW, RESET, RESET, KEPT),
     "rollback": (Rollback(("",), 1, 7, 0), RESET, RESET, RESET, KEPT),
 }
 COMPANIONS: dict[str, dict[str, Any]] = {

@@ -22,8 +22,7 @@ def resize(running: Any, live: Definition, domain: Domain) -> None:
     :param live: the running guest's live definition.
     """
     vcpus = min(domain.vcpus, live.max_vcpus)
-    if domain.max_vcpus and vcpus > live.vcpus:
+    if vcpus > live.vcpus:
         running.setVcpusFlags(vcpus, libvirt.VIR_DOMAIN_AFFECT_LIVE)
-    if domain.max_memory_mib:
-        kib = min(domain.memory_mib * KIB_PER_MIB, live.max_memory_kib)
-        running.setMemoryFlags(kib, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+    kib = min(domain.memory_mib * KIB_PER_MIB, live.max_memory_kib)
+    running.setMemoryFlags(kib, libvirt.VIR_DOMAIN_AFFECT_LIVE)

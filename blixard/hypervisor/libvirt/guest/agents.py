@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, asynccontextmanager
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.libvirt.guest.agent import AgentLimiter, LibvirtAgentSession
-from blixard.hypervisor.qga import clock, directories, file_copy
+from blixard.hypervisor.qga import clock, directories, file_copy, logins
 from blixard.hypervisor.qga.commands import run_command
 
 BACKGROUND_CALLS_MAX = 2
@@ -88,6 +88,32 @@ class LibvirtAgents:
         ):
             async for part in parts:
                 yield part
+
+    async def read_ssh_keys(self, uuid: str, user: str) -> tuple[str, ...]:
+        """Return a user's authorized keys."""
+        async with (
+            self._limiter.session_slot(check_uuid(uuid)),
+            self._open_session(uuid) as session,
+        ):
+            return await logins.read_keys(session, user)
+
+    async def change_ssh_keys(
+        self, uuid: str, user: str, *, add: Sequence[str] = (), remove: Sequence[str] = ()
+    ) -> None:
+        """Add and remove authorized keys."""
+        async with (
+            self._limiter.session_slot(check_uuid(uuid)),
+            self._open_session(uuid) as session,
+        ):
+            await logins.change_keys(session, user, add, remove)
+
+    async def set_password(self, uuid: str, user: str, password: str, *, is_hash: bool) -> None:
+        """Set a user's password."""
+        async with (
+            self._limiter.session_slot(check_uuid(uuid)),
+            self._open_session(uuid) as session,
+        ):
+            await logins.set_password(session, user, password, is_hash=is_hash)
 
     async def addresses(self, uuid: str) -> tuple[str, ...]:
         """Return the guest's IP addresses. Does not count toward the session limit."""

@@ -6,6 +6,7 @@ import { errorText, MessageLines, Notice } from "../feedback.js";
 import { Icon } from "../icons.js";
 import { Facts } from "../layout.js";
 import { Table } from "../table.js";
+import { needsRestart } from "./vm-update.js";
 
 /** @typedef {Partial<Schema<"ApplyVmReply">> & {operation?: Schema<"Operation"> | null, notes?: string[]}} PlanReply */
 
@@ -117,6 +118,6 @@ export function Plan({ reply }) {
     <${PlanList} items=${notes.map((text) => ({ icon: "info", text: errorText({ message: text }) }))} />
     ${verdicts.length > 0 && html`<div class="muted small">Placement</div><${PlanList} items=${verdicts} />`}
     ${after && (before || actions.length === 0) && html`<${Diff} before=${before} after=${after} />`}
-    ${reply.reboot_required && html`<${Notice} tone="warn">The change takes effect after the VM is restarted.<//>`}
+    ${needsRestart(reply) && html`<${Notice} tone="warn">The change takes effect after the VM is restarted.<//>`}
   `;
 }

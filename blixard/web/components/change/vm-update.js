@@ -6,6 +6,15 @@ import { capitalize } from "../../lib/format.js";
 const WAIT_SECONDS = 20;
 
 /**
+ * Returns whether the settings that a call of ApplyVm changes need a restart. Earlier changes do not count.
+ * @param {{reboot_required?: boolean, restart_fields?: string[], actions?: string[]}} reply
+ */
+export function needsRestart({ reboot_required = false, restart_fields = [], actions = [] }) {
+  if (restart_fields.length === 0) return reboot_required;
+  return restart_fields.some((field) => actions.includes(`update ${field}`));
+}
+
+/**
  * Returns the reply of ApplyVm, with a warning for each requested change that is still pending.
  * @param {{update_mask?: string[]}} request
  * @param {ReplyOf<"VmService/ApplyVm">} reply
@@ -27,8 +36,14 @@ export async function awaitVmUpdate(request, reply) {
       if (reason === "change_failed") return { reply, hostError: message };
     }
   }
-  const failed = requested().find(({ state }) => state === "failed");
+  // Logins that wait count as failed, because the guest still accepts a withdrawn key or password.
+  const failed = requested().find(
+    ({ state, fields }) =>
+      state === "failed" || (state === "waiting" && (fields.includes("ssh_keys") || fields.includes("password"))),
+  );
   if (failed) return { reply, hostError: capitalize(failed.message) };
-  const pending = requested().map(({ message }) => `${capitalize(message)}.`);
+  const pending = requested()
+    .filter(({ state }) => state !== "restart_required")
+    .map(({ message }) => `${capitalize(message)}.`);
   return { reply: { ...reply, vm, warnings: [...reply.warnings, ...pending] } };
 }

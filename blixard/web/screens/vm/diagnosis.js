@@ -187,6 +187,7 @@ function unusableDisk({ status: { disk_damage, root_disk_lost, lost_volumes, los
 export function diagnose(vm, host, onSharedPool, events) {
   const { disk_damage, reboot_required, protection, ha, state } = vm.status;
   const reachable = state !== "unknown";
+  const restart = vm.status.pending_changes.find((change) => change.state === "restart_required");
   /** @type {(Finding | false | "" | null | undefined)[]} */
   const findings = [
     explainState(vm, host, onSharedPool, describeRequest(vm, events)),
@@ -197,7 +198,7 @@ export function diagnose(vm, host, onSharedPool, events) {
     reboot_required && {
       tone: "warn",
       title: "Some changes need a restart",
-      text: paragraph("", ...pendingChanges(vm), "A reboot from inside the guest does not apply them."),
+      text: paragraph(restart?.message ?? "", ...pendingChanges(vm), "A reboot from inside the guest does not apply them."),
       remedies: ["restart"],
     },
     reachable &&

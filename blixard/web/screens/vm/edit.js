@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import { href, navigate } from "../../app/router.js";
-import { Card, Checkbox, ErrorState, Loaded, Page, useChange } from "../../components/index.js";
+import { Card, Checkbox, ErrorState, Loaded, needsRestart, Page, useChange } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useFirstBoot } from "./first-boot.js";
 import { VmForm } from "./form.js";
@@ -37,10 +37,12 @@ function EditForm({ name, spec, revision, tenant, pending }) {
   const [draft, setDraft] = useState(/** @type {Draft} */ (spec));
   const images = useCall("VmImageService/ListVmImages", {}).data?.images ?? [];
   const [replacesUserData, setReplacesUserData] = useState(false);
+  const [isFirstBootOnly, setFirstBootOnly] = useState(false);
   const firstBoot = useFirstBoot(name, draft.nics);
   // Empty fields leave the user-data as it is, because the API cannot show what they would replace.
   const userData = replacesUserData ? firstBoot.userData : "";
-  const edited = updateRequest(name, before, userData ? { ...draft, user_data: userData } : draft);
+  const update = updateRequest(name, before, userData ? { ...draft, user_data: userData } : draft);
+  const edited = update && userData && isFirstBootOnly ? { ...update, first_boot_only: true } : update;
   const request = userData === undefined ? null : (edited ?? retryRequest(before, pending));
   const change = useChange({
     kind: "vm.edit",
@@ -53,7 +55,7 @@ function EditForm({ name, spec, revision, tenant, pending }) {
       ? !edited && "Saving tries the failed change again."
       : (replacesUserData && firstBoot.problem) ||
         "Nothing has changed yet. Only the settings that you change are saved.",
-    success: (reply) => (reply.reboot_required ? `Saved. Restart ${name} to apply the changes` : `Saved ${name}`),
+    success: (reply) => (needsRestart(reply) ? `Saved. Restart ${name} to apply the changes` : `Saved ${name}`),
     onDone: () => navigate(href("vms", name)),
   });
   const props = { draft, set: (/** @type {Draft} */ changes) => setDraft((old) => ({ ...old, ...changes })) };
@@ -64,8 +66,13 @@ function EditForm({ name, spec, revision, tenant, pending }) {
       <${Card} title="First boot (cloud-init)">
         <div class="stack" aria-busy=${userData === undefined && !firstBoot.problem}>
           <${Checkbox} label="Replace the SSH keys and all other user-data" name="replace_user_data" value=${replacesUserData}
-            onChange=${setReplacesUserData} hint="A guest that has booted reads them again only after a rebuild, or after cloud-init clean and a restart of the VM." />
+            onChange=${setReplacesUserData} hint="A guest that has booted gets the keys and the password through its guest agent, and the rest at its next first boot." />
           ${replacesUserData && firstBoot.fields}
+          ${
+            replacesUserData &&
+            html`<${Checkbox} label="Only for the next first boot" name="first_boot_only" value=${isFirstBootOnly}
+              onChange=${setFirstBootOnly} hint="A guest that has booted keeps its SSH keys and password." />`
+          }
         </div>
       <//>
       <${NotesSection} ...${props} />

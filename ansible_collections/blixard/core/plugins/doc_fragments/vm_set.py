@@ -152,6 +152,9 @@ options:
           - This option, O(vms[].password), O(vms[].packages) and O(vms[].user_data) are combined into
             the VM's user data, which cloud-init applies at the first boot. A task that sets any of these
             options replaces the VM's entire user data.
+          - A guest that has booted gets changed keys and a changed password through its guest agent.
+            Keys that were added inside the guest stay. If the guest is stopped or has no agent, the change
+            stays pending, and a task that waits fails. See O(vms[].first_boot_only).
           - Lists are merged with the lists in O(vms[].user_data). For single values, O(vms[].user_data)
             takes precedence.
         type: list
@@ -168,7 +171,14 @@ options:
           - Packages that cloud-init installs at the first boot. See O(vms[].ssh_keys).
         type: list
         elements: str
-      disks: &id011
+      first_boot_only: &id011
+        description:
+          - Store changed user data for the next first boot only, such as after a rebuild. A guest that
+            has booted keeps its SSH keys and password, and needs no guest agent.
+          - The default is V(false).
+        type: bool
+        version_added: 0.20.0
+      disks: &id012
         description:
           - The complete list of volumes to attach as additional disks. Volumes that are not listed are
             detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
@@ -207,7 +217,7 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
-      placement: &id012
+      placement: &id013
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
             VM, and the task warns if it removes a rule by omitting it. Changing the rules does not migrate
@@ -239,7 +249,7 @@ options:
             description:
               - Labels that the node must have.
             type: dict
-      protect: &id013
+      protect: &id014
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
@@ -261,7 +271,7 @@ options:
             type: str
             aliases:
               - every_seconds
-      on_image_change: &id014
+      on_image_change: &id015
         description:
           - What to do if the VM exists with another image than O(vms[].image).
           - V(rebuild) applies the other options, shuts the guest down, gives the VM a new root disk,
@@ -278,25 +288,25 @@ options:
           - fail
           - rebuild
         version_added: 0.18.0
-      force: &id015
+      force: &id016
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      data_lost: &id016
+      data_lost: &id017
         description:
           - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
             own disks are lost, damaged or unreachable.
           - The default is V(false).
         type: bool
         version_added: 0.17.0
-      stop_timeout: &id017
+      stop_timeout: &id018
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id018
+      wait_for: &id019
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -326,11 +336,11 @@ options:
           - applied
           - copied
           - cloud_init
-      wait_for_console: &id019
+      wait_for_console: &id020
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id020
+      node: &id021
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -342,7 +352,7 @@ options:
           - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
             VM is placed automatically.
         type: str
-      clone_of: &id021
+      clone_of: &id022
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -356,21 +366,21 @@ options:
             copies are created.
           - This option is ignored if O(vms[].name) exists, and with O(vms[].state=absent).
         type: str
-      from_snapshot: &id022
+      from_snapshot: &id023
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id023
+      description: &id024
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      deletion_protection: &id024
+      deletion_protection: &id025
         description:
           - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
           - To delete a protected VM, set V(false) in an earlier task.
         type: bool
         version_added: 0.14.0
-      vcpus: &id025
+      vcpus: &id026
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -378,7 +388,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id026
+      memory: &id027
         description:
           - Memory of the guest. The default rises to the minimum that the image asks for. A change up
             to O(vms[].max_memory) applies to a running guest immediately. Other changes take effect at
@@ -386,21 +396,21 @@ options:
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
           - A live change uses the guest's balloon driver, which Linux includes.
         type: str
-      max_vcpus: &id027
+      max_vcpus: &id028
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id028
+      max_memory: &id029
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is O(vms[].memory).
           - V(0) means the same as O(vms[].memory).
         type: str
-      cpu_model: &id029
+      cpu_model: &id030
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
             all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
@@ -408,7 +418,7 @@ options:
           - C(blixard cluster platform --cpu-models) lists the models.
         type: str
         version_added: 0.14.0
-      image: &id030
+      image: &id031
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
@@ -418,20 +428,20 @@ options:
           - The default for a new VM is no image.
           - For another image, the VM needs a rebuild. See O(vms[].on_image_change).
         type: str
-      disk: &id031
+      disk: &id032
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is the image's
             virtual size.
         type: str
-      cdrom: &id032
+      cdrom: &id033
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. By default, the guest boots from the disc if its root disk is not bootable.
             A change applies to a running guest immediately.'
         type: str
-      image_streaming: &id033
+      image_streaming: &id034
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -444,7 +454,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id034
+      pool: &id035
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -452,7 +462,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id035
+      security_groups: &id036
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -462,21 +472,21 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      disk_rate_limit: &id036
+      disk_rate_limit: &id037
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id037
+      disk_iops_limit: &id038
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id038
+      network_rate_limit: &id039
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -484,15 +494,16 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id039
+      hostname: &id040
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id040
+      user_data: &id041
         description:
-          - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
-            is run in the guest. It is stored encrypted and shown only as a fingerprint.
+          - cloud-init user-data, which the guest reads at the first boot. Later changes of SSH keys and
+            the password reach the guest through its agent. It is stored encrypted and shown only as a
+            fingerprint.
           - 'Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins
             with C(#cloud-config). A mapping with the key C(ignition) is converted to JSON, and a Talos
             configuration to YAML without that header. Butane is refused: convert it to Ignition''s JSON
@@ -500,7 +511,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id041
+      network_config: &id042
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -509,7 +520,7 @@ options:
           - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
             An empty string removes the configuration of a VM that gets a static address in the same task.
         type: str
-      dns_servers: &id042
+      dns_servers: &id043
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Only a VM with a static address can change them later. Changes
@@ -517,7 +528,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      dhcp_identifier: &id043
+      dhcp_identifier: &id044
         description:
           - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac
             makes cloud-init select the MAC address. A clone, and a backup or an archive that becomes
@@ -528,7 +539,7 @@ options:
           - auto
           - mac
         version_added: 0.19.0
-      firmware: &id044
+      firmware: &id045
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -537,7 +548,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id045
+      graphics: &id046
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -549,7 +560,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id046
+      os: &id047
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -563,7 +574,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id047
+      disk_bus: &id048
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -575,7 +586,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id048
+      nic_model: &id049
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -588,7 +599,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id049
+      clock: &id050
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -598,31 +609,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id050
+      tpm: &id051
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id051
+      secure_boot: &id052
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id052
+      hyperv: &id053
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id053
+      drivers: &id054
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id054
+      generation_id: &id055
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -630,26 +641,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id055
+      smbios_uuid: &id056
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id056
+      smbios_serial: &id057
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id057
+      secure_boot_2023: &id058
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id058
+      boot_order: &id059
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -658,7 +669,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id059
+      hardware_revision: &id060
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -666,7 +677,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id060
+      devices: &id061
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -675,7 +686,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id061
+      video: &id062
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -687,7 +698,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id062
+      cloud_init_seed: &id063
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -699,7 +710,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id063
+      quiesce_replicas: &id064
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -710,7 +721,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id064
+      quiesce_backups: &id065
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -720,7 +731,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id065
+      ha: &id066
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -734,7 +745,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id066
+      max_loss: &id067
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -743,7 +754,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id067
+      on_crash: &id068
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
           - The default for a new VM is V(stop).
@@ -753,7 +764,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id068
+      autostart: &id069
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -763,13 +774,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id069
+      autostart_order: &id070
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id070
+      autostart_delay: &id071
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -787,64 +798,65 @@ options:
       ssh_keys: *id008
       password: *id009
       packages: *id010
-      disks: *id011
-      placement: *id012
-      protect: *id013
-      on_image_change: *id014
-      force: *id015
-      data_lost: *id016
-      stop_timeout: *id017
-      wait_for: *id018
-      wait_for_console: *id019
-      node: *id020
-      clone_of: *id021
-      from_snapshot: *id022
-      description: *id023
-      deletion_protection: *id024
-      vcpus: *id025
-      memory: *id026
-      max_vcpus: *id027
-      max_memory: *id028
-      cpu_model: *id029
-      image: *id030
-      disk: *id031
-      cdrom: *id032
-      image_streaming: *id033
-      pool: *id034
-      security_groups: *id035
-      disk_rate_limit: *id036
-      disk_iops_limit: *id037
-      network_rate_limit: *id038
-      hostname: *id039
-      user_data: *id040
-      network_config: *id041
-      dns_servers: *id042
-      dhcp_identifier: *id043
-      firmware: *id044
-      graphics: *id045
-      os: *id046
-      disk_bus: *id047
-      nic_model: *id048
-      clock: *id049
-      tpm: *id050
-      secure_boot: *id051
-      hyperv: *id052
-      drivers: *id053
-      generation_id: *id054
-      smbios_uuid: *id055
-      smbios_serial: *id056
-      secure_boot_2023: *id057
-      boot_order: *id058
-      hardware_revision: *id059
-      devices: *id060
-      video: *id061
-      cloud_init_seed: *id062
-      quiesce_replicas: *id063
-      quiesce_backups: *id064
-      ha: *id065
-      max_loss: *id066
-      on_crash: *id067
-      autostart: *id068
-      autostart_order: *id069
-      autostart_delay: *id070
+      first_boot_only: *id011
+      disks: *id012
+      placement: *id013
+      protect: *id014
+      on_image_change: *id015
+      force: *id016
+      data_lost: *id017
+      stop_timeout: *id018
+      wait_for: *id019
+      wait_for_console: *id020
+      node: *id021
+      clone_of: *id022
+      from_snapshot: *id023
+      description: *id024
+      deletion_protection: *id025
+      vcpus: *id026
+      memory: *id027
+      max_vcpus: *id028
+      max_memory: *id029
+      cpu_model: *id030
+      image: *id031
+      disk: *id032
+      cdrom: *id033
+      image_streaming: *id034
+      pool: *id035
+      security_groups: *id036
+      disk_rate_limit: *id037
+      disk_iops_limit: *id038
+      network_rate_limit: *id039
+      hostname: *id040
+      user_data: *id041
+      network_config: *id042
+      dns_servers: *id043
+      dhcp_identifier: *id044
+      firmware: *id045
+      graphics: *id046
+      os: *id047
+      disk_bus: *id048
+      nic_model: *id049
+      clock: *id050
+      tpm: *id051
+      secure_boot: *id052
+      hyperv: *id053
+      drivers: *id054
+      generation_id: *id055
+      smbios_uuid: *id056
+      smbios_serial: *id057
+      secure_boot_2023: *id058
+      boot_order: *id059
+      hardware_revision: *id060
+      devices: *id061
+      video: *id062
+      cloud_init_seed: *id063
+      quiesce_replicas: *id064
+      quiesce_backups: *id065
+      ha: *id066
+      max_loss: *id067
+      on_crash: *id068
+      autostart: *id069
+      autostart_order: *id070
+      autostart_delay: *id071
 """

@@ -144,8 +144,8 @@ options:
     type: str
   user_data:
     description:
-      - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
-        is run in the guest. It is stored encrypted and shown only as a fingerprint.
+      - cloud-init user-data, which the guest reads at the first boot. Later changes of SSH keys and the
+        password reach the guest through its agent. It is stored encrypted and shown only as a fingerprint.
       - 'Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins with
         C(#cloud-config). A mapping with the key C(ignition) is converted to JSON, and a Talos configuration
         to YAML without that header. Butane is refused: convert it to Ignition''s JSON first.'

@@ -579,6 +579,7 @@ MODULES = {
         'ssh_keys': {'type': 'list', 'elements': 'str'},
         'password': {'type': 'str'},
         'packages': {'type': 'list', 'elements': 'str'},
+        'first_boot_only': {'type': 'bool', 'default': False},
         'disks': {
             'type': 'list',
             'elements': 'dict',
@@ -835,6 +836,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
@@ -975,6 +977,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',

@@ -18,8 +18,6 @@ _REBUILD = "VmService/RebuildVm"
 _OFF = ("stopped", "stopping", "failed")
 _SEPARATE_OPTIONS = ("deletion_protection", "pool")
 """Options whose change can forbid a rebuild that the dry run has accepted."""
-_AFTER_FIRST_BOOT = ("only at the second start", "does not apply the new user-data")
-"""Mark the daemon's warnings about a guest that has booted, which do not apply to a new root disk."""
 
 
 def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dict, bool], dict]) -> dict:
@@ -31,7 +29,7 @@ def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dic
     if params["state"] == "paused":
         raise ApiError("invalid_argument", "a rebuild cannot be combined with state=paused", field="state")
     # The other options come first, so that the new guest boots with the task's user data and disk size.
-    step = dict(params, image=None, state="present", wait=True, wait_for=None, wait_for_console=None)
+    step = dict(params, image=None, state="present", wait=True, wait_for=None, wait_for_console=None, first_boot_only=True)
     result = apply(step, True)
     for option in _SEPARATE_OPTIONS:
         if f"update {option}" in result["actions"]:
@@ -46,7 +44,7 @@ def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dic
     try:
         if result["changed"] and not check_mode:  # new user data or memory changes the warnings
             warnings = _check(client, params, vm, check_mode)
-        kept = [text for text in result.get("warnings", ()) if not any(mark in text for mark in _AFTER_FIRST_BOOT)]
+        kept = list(result.get("warnings", ()))
         if "update firmware" in result["actions"]:
             kept.append("the former root disk needs the former firmware: change it back before a return to that disk")
         result.update(changed=True, warnings=[*kept, *warnings], old_disk="")
@@ -64,7 +62,7 @@ def rebuild(client: Client, params: dict, check_mode: bool, apply: Callable[[dic
     message = f"{request['name']} {verb} rebuilt from {image}"
     if result["old_disk"]:
         message += f"; the former root disk is old disk {result['old_disk']}"
-    return dict(result, actions=[*result["actions"], "rebuild"], reboot_required=False, msg=message)
+    return dict(result, actions=[*result["actions"], "rebuild"], reboot_required=False, restart_fields=[], msg=message)
 
 
 def _check(client: Client, params: dict, vm: dict, check_mode: bool) -> list[str]:

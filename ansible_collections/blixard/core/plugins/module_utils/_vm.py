@@ -221,6 +221,8 @@ def _wait_updated(client, params, fields, result):
         result["vm"] = waited["vm"]
         result["waited"] += waited["waited_ms"] / 1000.0
     failed = _pending_changes(result["vm"], ("failed",), fields)
+    if "user_data" in fields:  # The guest still accepts a withdrawn key or password.
+        failed += _pending_changes(result["vm"], ("waiting",), ("ssh_keys", "password"))
     if failed:
         message = "VM {0}: {1}".format(params["name"], failed[0]["message"])
         raise ApiError("failed_precondition", message, reason="change_failed")
@@ -348,6 +350,8 @@ def _request(params, check_mode):
     }
     if params["data_lost"]:
         request["data_lost"] = True
+    if params["first_boot_only"] and "user_data" in mask:
+        request["first_boot_only"] = True
     if params.get("selector"):  # set by blixard_vms
         request["selector"] = params["selector"]
     if params["stop_timeout"] is not None:
@@ -436,6 +440,7 @@ def _result(name, reply):
         "actions": reply["actions"],
         "node": vm["node"] if vm else "",
         "reboot_required": reply["reboot_required"],
+        "restart_fields": reply.get("restart_fields", []),
         "console_line": "",
         "waited": 0.0,
         "away": "",
@@ -557,7 +562,7 @@ def _message(params, reply, result, check_mode, elapsed):
                 result["console_line"], result["waited"]
             )
         if result["reboot_required"]:
-            return "{0} is unchanged; some changes take effect at the next start".format(name)
+            return "{0} is unchanged; {1}".format(name, _restart_note(result["restart_fields"]))
         absent = params["state"] == "absent"
         return "{0} is already {1}".format(name, "absent" if absent else "up to date")
     done = _summarize_actions(params["state"], reply)
@@ -570,11 +575,15 @@ def _message(params, reply, result, check_mode, elapsed):
     text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, elapsed)
     if result["console_line"]:
         text += ", console printed {0}".format(result["console_line"])
-    if result["reboot_required"]:
-        text += "; some changes take effect at the next start"
-    if any(action.startswith("update user_data") for action in reply["actions"]):
-        text += "; the user data takes effect at the next first boot"
+    own = [field for field in result["restart_fields"] if "update " + field in reply["actions"]]
+    if own or (result["reboot_required"] and not result["restart_fields"]):
+        text += "; " + _restart_note(own)
     return text
+
+
+def _restart_note(fields):
+    subject = "the change of " + ", ".join(fields) if fields else "a change"
+    return subject + " takes effect at the next start"
 
 
 def _summarize_actions(state, reply):

@@ -142,6 +142,9 @@ options:
       - This option, O(password), O(packages) and O(user_data) are combined into the VM's user data,
         which cloud-init applies at the first boot. A task that sets any of these options replaces
         the VM's entire user data.
+      - A guest that has booted gets changed keys and a changed password through its guest agent.
+        Keys that were added inside the guest stay. If the guest is stopped or has no agent, the
+        change stays pending, and a task that waits fails. See O(first_boot_only).
       - Lists are merged with the lists in O(user_data). For single values, O(user_data) takes
         precedence.
     type: list
@@ -161,6 +164,13 @@ options:
     type: list
     elements: str
     version_added: "0.9.0"
+  first_boot_only:
+    description:
+      - Store changed user data for the next first boot only, such as after a rebuild. A guest that
+        has booted keeps its SSH keys and password, and needs no guest agent.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   disks:
     description:
       - The complete list of volumes to attach as additional disks. Volumes that are not listed are
@@ -639,9 +649,16 @@ away:
   type: str
   sample: node1 is drained (rolling migration)
 reboot_required:
-  description: Whether some changes take effect only at the next start of the VM.
+  description: Whether the running guest lacks stored settings until its next start, also from earlier tasks.
   returned: success
   type: bool
+restart_fields:
+  description: The settings that cause RV(reboot_required), as far as they are known.
+  returned: success
+  type: list
+  elements: str
+  sample: [vcpus]
+  version_added: "0.20.0"
 old_disk:
   description: ID of the old disk that keeps the former root disk. Empty in check mode.
   returned: after a rebuild

@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from blixard.cloud_init.first_boot import user_data
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
@@ -17,6 +18,7 @@ from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.tenant import SHARED
 from blixard.model.vm import VmSpec
 from tests.support.simulation import threads
+from tests.support.ssh.public_keys import public_key
 from tests.system.sim.cluster.actor import Actor, listed_in, require, step
 from tests.system.sim.cluster.world import NETWORK, TENANTS
 
@@ -112,6 +114,15 @@ def change_security_group(actor: Actor) -> None:
     else:
         spec = VmSpec(name=vm.name, security_groups=() if vm.spec.security_groups else (name,))
         client.update_vm(spec, update_mask=["security_groups"])
+
+
+@step(0.5, "UpdateVm")
+def change_ssh_key(actor: Actor) -> None:
+    vm = actor.vm()
+    spec = VmSpec(
+        name=vm.name, user_data=user_data("", [public_key(actor.pick((1, 2, 3)))], "", ())
+    )
+    actor.tenant(vm.owner).update_vm(spec, first_boot_only=actor.chance(0.2))
 
 
 @step(0.3, "CreateToken", "RevokeToken", "CreateEnrolment", "RevokeEnrolment")

@@ -250,18 +250,18 @@ def test_reports(api, client, given, reply_changes, text):
     assert run(client, **given)["msg"].startswith(text)
 
 
-def test_a_pending_restart_is_said(api, client):
-    api.script(APPLY, reply(applied(True, vm(), actions=["update"], reboot_required=True)))
+@pytest.mark.parametrize("field, is_said", [("vcpus", True), ("labels", False)])
+def test_a_pending_restart_is_said_by_the_task_that_causes_it(api, client, field, is_said):
+    pending = {"reboot_required": True, "restart_fields": ["vcpus"]}
+    api.script(APPLY, reply(applied(True, vm(), actions=["update " + field], **pending)))
     result = run(client)
-    assert result["msg"].endswith("; some changes take effect at the next start")
-    assert result["reboot_required"]
+    assert result["msg"].endswith("; the change of vcpus takes effect at the next start") is is_said
+    assert (result["reboot_required"], result["restart_fields"]) == (True, ["vcpus"])
 
 
-def test_new_user_data_does_not_pass_for_applied(api, client):
-    actions = ["update user_data, which cloud-init reads at a first boot alone"]
-    api.script(APPLY, reply(applied(True, vm(), actions=actions, warnings=["line 3: a tab"])))
+def test_warnings_about_user_data_are_passed_on(api, client):
+    api.script(APPLY, reply(applied(True, vm(), actions=["update user_data"], warnings=["line 3: a tab"])))
     result = run(client, user_data="#cloud-config\n")
-    assert result["msg"].endswith("; the user data takes effect at the next first boot")
     assert result["warnings"] == ["line 3: a tab"]
 
 
