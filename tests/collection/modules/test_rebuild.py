@@ -69,8 +69,8 @@ def test_a_first_static_address_needs_no_restart_after_a_rebuild(task: Task) -> 
     nics = task("vm", name="app1")["vm"]["spec"]["nics"]
     task("vm", name="app1", nics=[{"network": "office"}])
     plan = partial(task, "vm", name="app1", nics=nics, disk=2, check=True)
-    assert "restart" in str(plan()["warnings"])
-    assert "restart" not in str(plan(image="next:2", on_image_change="rebuild")["warnings"])
+    assert plan()["restart_fields"] == ["nics"]
+    assert not plan(image="next:2", on_image_change="rebuild")["reboot_required"]
 
 
 def test_the_command_restarts_the_guest(

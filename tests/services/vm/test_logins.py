@@ -130,7 +130,8 @@ async def test_a_rebuild_ends_the_pending_change(booted: InProcessNode) -> None:
     await booted.apply(state=DesiredState.STOPPED)
     await booted.wait("web1", WaitCondition.STOPPED)
     assert await change(booted, text(NEW))
-    await booted.call("VmService/RebuildVm", r.RebuildVmRequest(name="web1", image="tiny"))
+    await booted.upload(b"2" * 1024, version="2")
+    await booted.call("VmService/RebuildVm", r.RebuildVmRequest(name="web1", image="tiny:2"))
     await booted.wait("web1", WaitCondition.STOPPED)
     assert await change(booted, text(THIRD)) == ()
 

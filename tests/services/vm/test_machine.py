@@ -84,7 +84,7 @@ async def test_resize_within_the_limits_is_applied_live(node: InProcessNode) -> 
     ("limits", "change"),
     [
         ({}, {"vcpus": 3}),
-        ({}, {"memory_mib": 128}),
+        ({}, {"memory_mib": 512}),
         ({"max_vcpus": 4}, {"vcpus": 1}),
         ({"max_vcpus": 2}, {"vcpus": 3, "max_vcpus": 4}),
         ({"max_memory_mib": 256}, {"memory_mib": 512, "max_memory_mib": 1024}),

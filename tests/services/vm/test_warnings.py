@@ -126,7 +126,7 @@ async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode)
             (action,) = reply.actions
             assert action.startswith("update user_data")
             (warning,) = reply.warnings
-            assert "'blixard vm restart web1'" in warning and "authorized_key" in warning
+            assert "'blixard vm restart web1'" in warning and "only the SSH keys" in warning
             texts = [yaml.safe_load(text)["user_data"] for text in (reply.before, reply.after)]
             assert texts[0] != texts[1] and "battery" not in reply.after
     await node.until_backend(lambda: b"battery-staple" in seed(node, "web1"))
