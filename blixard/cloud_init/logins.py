@@ -102,8 +102,8 @@ def read(text: str) -> UserDataLogins:
                 both = [*items(config[key.value]), *node.value]
                 config[key.value] = yaml.SequenceNode(node.tag, both)
     keys: dict[str, tuple[str, ...]] = {}
-    for user, node in _key_lists(config):
-        if lines := tuple(_key_lines(node)):
+    for user, key_list in _key_lists(config):
+        if lines := tuple(_key_lines(key_list)):
             keys[user] = keys.get(user, ()) + lines
     password = _password(config)
     rest = _other_settings(config, has_password=bool(password))

@@ -44,7 +44,7 @@ class _File(NamedTuple):
 _BOOT_FILES = {
     RESULT_PATH: _File(b'{"v1": {"errors": []}}', 0o644),
     "/run/cloud-init/instance-data-sensitive.json": _File(
-        b'{"merged_system_cfg": {"system_info": {"default_user": {"name": "debian"}}}}', 0o600
+        b'{"system_info": {"default_user": {"name": "debian"}}}', 0o600
     ),
 }
 """What a guest has written by the time its agent answers."""

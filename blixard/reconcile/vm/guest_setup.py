@@ -26,8 +26,8 @@ async def with_image_defaults(
 ) -> Accounts:
     """Fill in what the user-data has left to the image, as far as the guest tells."""
     data = await _read_json(backend, uuid, _CONFIG_PATH)
-    config = _find(data, "merged_system_cfg") or _find(data, "merged_cfg")  # before version 23.2
-    name = _find(config, "system_info", "default_user", "name")
+    config = _find(data, "merged_system_cfg") or _find(data, "merged_cfg")  # in older versions
+    name = _find(data, "system_info", "default_user", "name")
     root_has_keys = accounts.root_has_keys
     return Accounts(
         accounts.users,

@@ -31,7 +31,6 @@ from blixard.state.devices.reservation import takes_reserve
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import restarts
 
 
 def update(before: ClusterState, after: ClusterState, command: c.Command) -> ClusterState:
@@ -137,13 +136,23 @@ def assign(state: ClusterState, uuid: str, old: VmRecord | None) -> ClusterState
         revision = vm.config_revision + 1
         if _definition(new, vm.node) != _definition(old, vm.node):
             new = replace(new, config_revision=revision, reboot_revision=UNSET)
-            new = restarts.with_assigned_devices(old, new)
+            new = _with_extended_history(old, new)
         elif has_moved:
             # The target of a migration has defined the domain with its own devices. Snapshots
             # still name the devices of the source, so their definitions must count as outdated.
             new = replace(new, config_revision=revision, reboot_revision=vm.needs_boot_of)
         new = replace(new, releasing_devices=_releasing(state, old, new))
     return state if new == vm else vm_table.put(state, new)
+
+
+def _with_extended_history(old: VmRecord, new: VmRecord) -> VmRecord:
+    """Count the revision for new assignments as part of the change of the VM's device classes."""
+    if not new.former_settings or new.spec.devices == old.spec.devices:
+        return new
+    *earlier, last = new.former_settings
+    if last.until != new.config_revision - 1:
+        return new
+    return replace(new, former_settings=(*earlier, replace(last, until=new.config_revision)))
 
 
 def _nodes_of(state: ClusterState, vm: VmRecord) -> Collection[str]:

@@ -17,7 +17,6 @@ from blixard.model.replicated.logins import (
     SuppliedKey,
 )
 from blixard.model.replicated.records import VmRecord
-from blixard.state import audit_descriptions
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
@@ -80,8 +79,8 @@ def _newest(*groups: Iterable[SuppliedKey]) -> tuple[SuppliedKey, ...]:
 
 def audit_resource(state: ClusterState, body: ReportLogins) -> str:
     """Return the VM if its guest has been changed. Other reports are not audited."""
-    is_applied = body.progress is LoginProgress.APPLIED
-    return audit_descriptions.vm_resource(state, body) if is_applied else ""
+    vm = state.vms.get(body.uuid)
+    return f"vm/{vm.name}" if vm and body.progress is LoginProgress.APPLIED else ""
 
 
 def audit_fields(before: ClusterState, command: c.Command, body: ReportLogins) -> tuple[str, ...]:

@@ -93,16 +93,6 @@ def _needed_entries(vm: VmRecord, history: Sequence[FormerSettings]) -> tuple[Fo
     return tuple(kept)
 
 
-def with_assigned_devices(old: VmRecord, new: VmRecord) -> VmRecord:
-    """Count the new revision for a VM's assignments as part of the change of its device classes."""
-    if not new.former_settings or new.spec.devices == old.spec.devices:
-        return new
-    *earlier, last = new.former_settings
-    if last.until != new.config_revision - 1:
-        return new
-    return replace(new, former_settings=(*earlier, replace(last, until=new.config_revision)))
-
-
 def _first_static_address(old: VmRecord, new: VmRecord) -> FirstStaticAddress | UnsetType:
     if not new.spec.static_ips:
         return UNSET
