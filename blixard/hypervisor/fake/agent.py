@@ -43,7 +43,7 @@ class _File(NamedTuple):
 
 _BOOT_FILES = {
     RESULT_PATH: _File(b'{"v1": {"errors": []}}', 0o644),
-    "/run/cloud-init/instance-data-sensitive.json": _File(
+    "/run/cloud-init/combined-cloud-config.json": _File(
         b'{"system_info": {"default_user": {"name": "debian"}}}', 0o600
     ),
 }

@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.logins import Accounts
 
 _STATUS_PATH = "/run/cloud-init/status.json"
-_CONFIG_PATH = "/run/cloud-init/instance-data-sensitive.json"
+_CONFIG_PATH = "/run/cloud-init/combined-cloud-config.json"
 _FILE_BYTES_MAX = 4 << 20
 
 
@@ -25,9 +25,8 @@ async def with_image_defaults(
     backend: GuestAgentBackend, uuid: str, accounts: Accounts
 ) -> Accounts:
     """Fill in what the user-data has left to the image, as far as the guest tells."""
-    data = await _read_json(backend, uuid, _CONFIG_PATH)
-    config = _find(data, "merged_system_cfg") or _find(data, "merged_cfg")  # in older versions
-    name = _find(data, "system_info", "default_user", "name")
+    config = await _read_json(backend, uuid, _CONFIG_PATH)
+    name = _find(config, "system_info", "default_user", "name")
     root_has_keys = accounts.root_has_keys
     return Accounts(
         accounts.users,

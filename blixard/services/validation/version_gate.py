@@ -25,6 +25,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.UpdateVmRequest: frozenset({"first_boot_only"}),
     r.ApplyVmRequest: frozenset({"first_boot_only"}),
     r.RecoverVmRequest: frozenset({"tenant"}),
+    r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.RestoreVmRequest: frozenset({"discard_disks"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),

@@ -109,12 +109,16 @@ class SimulatedCluster(OperatedCluster):
 
         def probe(host: str) -> ProbeResult:
             drops = self.network.drops_jumbo_frames and STANDBY_SUFFIX not in host
-            return ProbeResult(lost_bytes=9000 * drops) if is_up(host) else ProbeResult(is_up=False)
+            found = ProbeResult(lost_bytes=9000 * drops, loss_percent=self.network.probe_loss(host))
+            return found if is_up(host) else ProbeResult(is_up=False)
 
         results = {address: probe(address.partition(":")[0]) for address in addresses}
         if not all(result.is_up for result in results.values()):
             await asyncio.sleep(ECHO_ATTEMPTS * ECHO_SECONDS + CONNECT_SECONDS)
         return results
+
+    async def _passes_full_segment(self, address: str) -> bool:
+        return not self.network.drops_jumbo_frames
 
     def _new_engine(self, *args: Any, options: Options, **more: Any) -> RaftEngine:
         return RaftEngine(
@@ -139,6 +143,7 @@ class SimulatedCluster(OperatedCluster):
             "daemon.wiring.PeerConnections": lambda node, *more: Peers(host(), node, more[-1]),
             "daemon.wiring.make_backend": make_backend,
             "daemon.runtime.make_probe": lambda: partial(self._probe_links, host()),
+            "daemon.runtime.passes_full_segment": self._passes_full_segment,
             "daemon.cluster.engines.RaftEngine": self._new_engine,
             "daemon.host.facts.boot_id": lambda: host().boot_id,
             "daemon.host.facts.host_names": lambda: ("localhost",),

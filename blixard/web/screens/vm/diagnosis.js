@@ -198,7 +198,11 @@ export function diagnose(vm, host, onSharedPool, events) {
     reboot_required && {
       tone: "warn",
       title: "Some changes need a restart",
-      text: paragraph(restart?.message ?? "", ...pendingChanges(vm), "A reboot from inside the guest does not apply them."),
+      text: paragraph(
+        restart?.message ?? "",
+        ...pendingChanges(vm),
+        "A reboot from inside the guest does not apply them.",
+      ),
       remedies: ["restart"],
     },
     reachable &&
