@@ -52,6 +52,7 @@ class UpdateVmRequest(Value, frozen=True):
     remove_labels: tuple[str, ...] = ()
     backups_from: str = ""
     allow_unprotected: bool = False
+    first_boot_only: bool = False
 
 
 class ApplyVmRequest(Value, frozen=True):
@@ -90,6 +91,7 @@ class ApplyVmRequest(Value, frozen=True):
     selector: dict[str, str] = field(default_factory=dict)
     backups_from: str = ""
     allow_unprotected: bool = False
+    first_boot_only: bool = False
 
 
 class ApplyVmReply(Value, frozen=True):
@@ -108,6 +110,7 @@ class ApplyVmReply(Value, frozen=True):
     warnings: tuple[str, ...] = ()
     nodes: tuple[NodeVerdict, ...] = ()
     planned: Vm | None = None
+    restart_fields: tuple[str, ...] = ()
 
 
 class RenameVmRequest(Value, frozen=True):

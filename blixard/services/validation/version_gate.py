@@ -29,6 +29,8 @@ NEW_METHODS: frozenset[str] = frozenset(
 )
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    r.UpdateVmRequest: frozenset({"first_boot_only"}),
+    r.ApplyVmRequest: frozenset({"first_boot_only"}),
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
     VmSpec: frozenset({"allow_duplicate_addresses"}),

@@ -82,7 +82,7 @@ HARMLESS = {
 }
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
-    "ignore_protection "
+    "ignore_protection first_boot_only "
     "delete_disks space "
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction discard_disks disk_only every exec_timeout fail_fast format full host_address "
@@ -164,6 +164,7 @@ def test_every_optional_option_is_classified(module: str) -> None:
                     "force",
                     "data_lost",
                     "allow_unprotected",
+                    "first_boot_only",
                     "on_image_change",
                     "former_name",
                     "former_tenant",

@@ -151,6 +151,9 @@ options:
           - This option, O(vms[].password), O(vms[].packages) and O(vms[].user_data) are combined into
             the VM's user data, which cloud-init applies at the first boot. A task that sets any of these
             options replaces the VM's entire user data.
+          - A guest that has booted gets changed keys and a changed password through its guest agent.
+            Keys that were added inside the guest stay. If the guest is stopped or has no agent, the change
+            stays pending, and a task that waits fails. See O(vms[].first_boot_only).
           - Lists are merged with the lists in O(vms[].user_data). For single values, O(vms[].user_data)
             takes precedence.
         type: list
@@ -167,7 +170,14 @@ options:
           - Packages that cloud-init installs at the first boot. See O(vms[].ssh_keys).
         type: list
         elements: str
-      disks: &id011
+      first_boot_only: &id011
+        description:
+          - Store changed user data for the next first boot only, such as after a rebuild. A guest that
+            has booted keeps its SSH keys and password, and needs no guest agent.
+          - The default is V(false).
+        type: bool
+        version_added: 0.20.0
+      disks: &id012
         description:
           - The complete list of volumes to attach as additional disks. Volumes that are not listed are
             detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
@@ -206,7 +216,7 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
-      placement: &id012
+      placement: &id013
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
             VM, and the task warns if it removes a rule by omitting it. Changing the rules does not migrate
@@ -238,7 +248,7 @@ options:
             description:
               - Labels that the node must have.
             type: dict
-      protect: &id013
+      protect: &id014
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
@@ -260,7 +270,7 @@ options:
             type: str
             aliases:
               - every_seconds
-      on_image_change: &id014
+      on_image_change: &id015
         description:
           - What to do if the VM exists with another image than O(vms[].image).
           - V(rebuild) applies the other options, shuts the guest down, gives the VM a new root disk,
@@ -277,32 +287,32 @@ options:
           - fail
           - rebuild
         version_added: 0.18.0
-      force: &id015
+      force: &id016
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      data_lost: &id016
+      data_lost: &id017
         description:
           - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
             own disks are lost, damaged or unreachable.
           - The default is V(false).
         type: bool
         version_added: 0.17.0
-      allow_unprotected: &id017
+      allow_unprotected: &id018
         description:
           - Turn O(vms[].ha) on even if the VM cannot fail over, for lack of room or of a safe pool.
           - The default is V(false).
         type: bool
         version_added: 0.20.0
-      stop_timeout: &id018
+      stop_timeout: &id019
         description:
           - Seconds after which a guest that has not shut down is powered off. Without this option, the
             guest gets the time that its node sets. V(stopped) and V(restarted) then fail and leave the
             guest running, and V(absent) powers it off.
         type: int
-      wait_for: &id019
+      wait_for: &id020
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -332,11 +342,11 @@ options:
           - applied
           - copied
           - cloud_init
-      wait_for_console: &id020
+      wait_for_console: &id021
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id021
+      node: &id022
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -348,7 +358,7 @@ options:
           - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
             VM is placed automatically.
         type: str
-      clone_of: &id022
+      clone_of: &id023
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the hardware of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -364,21 +374,21 @@ options:
             copies are created.
           - This option is ignored if O(vms[].name) exists, and with O(vms[].state=absent).
         type: str
-      from_snapshot: &id023
+      from_snapshot: &id024
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id024
+      description: &id025
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      deletion_protection: &id025
+      deletion_protection: &id026
         description:
           - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
           - To delete a protected VM, set V(false) in an earlier task.
         type: bool
         version_added: 0.14.0
-      vcpus: &id026
+      vcpus: &id027
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -386,7 +396,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id027
+      memory: &id028
         description:
           - Memory of the guest. The default rises to the minimum that the image asks for. A change up
             to O(vms[].max_memory) applies to a running guest immediately. Other changes take effect at
@@ -394,21 +404,21 @@ options:
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
           - A live change uses the guest's balloon driver, which Linux includes.
         type: str
-      max_vcpus: &id028
+      max_vcpus: &id029
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id029
+      max_memory: &id030
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is O(vms[].memory).
           - V(0) means the same as O(vms[].memory).
         type: str
-      cpu_model: &id030
+      cpu_model: &id031
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
             all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
@@ -416,7 +426,7 @@ options:
           - C(blixard cluster platform --cpu-models) lists the models.
         type: str
         version_added: 0.14.0
-      image: &id031
+      image: &id032
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
             the newest version that belongs to the VM''s tenant or is shared, at the time the VM is created.
@@ -426,20 +436,20 @@ options:
           - The default for a new VM is no image.
           - For another image, the VM needs a rebuild. See O(vms[].on_image_change).
         type: str
-      disk: &id032
+      disk: &id033
         description:
           - Size of the root disk, at least the size of the image. The disk can grow but not shrink. A
             running guest sees the new size immediately.
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is the image's
             virtual size.
         type: str
-      cdrom: &id033
+      cdrom: &id034
         description:
           - 'Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO file).
             Empty: no disc. By default, the guest boots from the disc if its root disk is not bootable.
             A change applies to a running guest immediately.'
         type: str
-      image_streaming: &id034
+      image_streaming: &id035
         description:
           - 'Whether a new VM starts while its node is still fetching the image: enabled, disabled, or
             inherit to follow the cluster''s image rules.'
@@ -452,7 +462,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      pool: &id035
+      pool: &id036
         description:
           - Storage pool of the root disk and of new volumes; default is the node's data directory. A
             change moves the root disk, also while the guest runs.
@@ -460,7 +470,7 @@ options:
           - The disk moves in the background.
         type: str
         version_added: 0.13.0
-      security_groups: &id036
+      security_groups: &id037
         description:
           - Security groups that filter the traffic of all of the VM's interfaces. A VM without groups
             is not filtered. Not available on network 'user'.
@@ -470,28 +480,28 @@ options:
         type: list
         elements: str
         version_added: 0.13.0
-      allow_duplicate_addresses: &id037
+      allow_duplicate_addresses: &id038
         description:
           - Allow an address that another VM has in its network-config, uses as its gateway or still has
             in its guest, as for a router or a cold standby. Two interfaces can never have the same static
             address.
         type: bool
         version_added: 0.20.0
-      disk_rate_limit: &id038
+      disk_rate_limit: &id039
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id039
+      disk_iops_limit: &id040
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id040
+      network_rate_limit: &id041
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -499,15 +509,16 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id041
+      hostname: &id042
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id042
+      user_data: &id043
         description:
-          - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
-            is run in the guest. It is stored encrypted and shown only as a fingerprint.
+          - cloud-init user-data, which the guest reads at the first boot. Later changes of SSH keys and
+            the password reach the guest through its agent. It is stored encrypted and shown only as a
+            fingerprint.
           - 'Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins
             with C(#cloud-config). A mapping with the key C(ignition) is converted to JSON, and a Talos
             configuration to YAML without that header. Butane is refused: convert it to Ignition''s JSON
@@ -515,7 +526,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id043
+      network_config: &id044
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -524,7 +535,7 @@ options:
           - A clone inherits a configuration without static addresses, updated with the clone's MAC addresses.
             An empty string removes the configuration of a VM that gets a static address in the same task.
         type: str
-      dns_servers: &id044
+      dns_servers: &id045
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Only a VM with a static address can change them later. Changes
@@ -532,7 +543,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      dhcp_identifier: &id045
+      dhcp_identifier: &id046
         description:
           - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac
             makes cloud-init select the MAC address. A clone, and a backup or an archive that becomes
@@ -543,7 +554,7 @@ options:
           - auto
           - mac
         version_added: 0.19.0
-      firmware: &id046
+      firmware: &id047
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -552,7 +563,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id047
+      graphics: &id048
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -564,7 +575,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id048
+      os: &id049
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -578,7 +589,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id049
+      disk_bus: &id050
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -590,7 +601,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id050
+      nic_model: &id051
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -603,7 +614,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id051
+      clock: &id052
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -613,31 +624,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id052
+      tpm: &id053
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id053
+      secure_boot: &id054
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id054
+      hyperv: &id055
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id055
+      drivers: &id056
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id056
+      generation_id: &id057
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -645,26 +656,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id057
+      smbios_uuid: &id058
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id058
+      smbios_serial: &id059
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id059
+      secure_boot_2023: &id060
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id060
+      boot_order: &id061
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -673,7 +684,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id061
+      hardware_revision: &id062
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -681,7 +692,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id062
+      devices: &id063
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -690,7 +701,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id063
+      video: &id064
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -702,7 +713,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id064
+      cloud_init_seed: &id065
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -714,7 +725,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id065
+      quiesce_replicas: &id066
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -725,7 +736,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id066
+      quiesce_backups: &id067
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -735,7 +746,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id067
+      ha: &id068
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -749,7 +760,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id068
+      max_loss: &id069
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -758,7 +769,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id069
+      on_crash: &id070
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.
             Turning high availability on selects restart, unless this setting is given too.'
@@ -769,7 +780,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id070
+      autostart: &id071
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -779,13 +790,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id071
+      autostart_order: &id072
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id072
+      autostart_delay: &id073
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -824,66 +835,67 @@ options:
       ssh_keys: *id008
       password: *id009
       packages: *id010
-      disks: *id011
-      placement: *id012
-      protect: *id013
-      on_image_change: *id014
-      force: *id015
-      data_lost: *id016
-      allow_unprotected: *id017
-      stop_timeout: *id018
-      wait_for: *id019
-      wait_for_console: *id020
-      node: *id021
-      clone_of: *id022
-      from_snapshot: *id023
-      description: *id024
-      deletion_protection: *id025
-      vcpus: *id026
-      memory: *id027
-      max_vcpus: *id028
-      max_memory: *id029
-      cpu_model: *id030
-      image: *id031
-      disk: *id032
-      cdrom: *id033
-      image_streaming: *id034
-      pool: *id035
-      security_groups: *id036
-      allow_duplicate_addresses: *id037
-      disk_rate_limit: *id038
-      disk_iops_limit: *id039
-      network_rate_limit: *id040
-      hostname: *id041
-      user_data: *id042
-      network_config: *id043
-      dns_servers: *id044
-      dhcp_identifier: *id045
-      firmware: *id046
-      graphics: *id047
-      os: *id048
-      disk_bus: *id049
-      nic_model: *id050
-      clock: *id051
-      tpm: *id052
-      secure_boot: *id053
-      hyperv: *id054
-      drivers: *id055
-      generation_id: *id056
-      smbios_uuid: *id057
-      smbios_serial: *id058
-      secure_boot_2023: *id059
-      boot_order: *id060
-      hardware_revision: *id061
-      devices: *id062
-      video: *id063
-      cloud_init_seed: *id064
-      quiesce_replicas: *id065
-      quiesce_backups: *id066
-      ha: *id067
-      max_loss: *id068
-      on_crash: *id069
-      autostart: *id070
-      autostart_order: *id071
-      autostart_delay: *id072
+      first_boot_only: *id011
+      disks: *id012
+      placement: *id013
+      protect: *id014
+      on_image_change: *id015
+      force: *id016
+      data_lost: *id017
+      allow_unprotected: *id018
+      stop_timeout: *id019
+      wait_for: *id020
+      wait_for_console: *id021
+      node: *id022
+      clone_of: *id023
+      from_snapshot: *id024
+      description: *id025
+      deletion_protection: *id026
+      vcpus: *id027
+      memory: *id028
+      max_vcpus: *id029
+      max_memory: *id030
+      cpu_model: *id031
+      image: *id032
+      disk: *id033
+      cdrom: *id034
+      image_streaming: *id035
+      pool: *id036
+      security_groups: *id037
+      allow_duplicate_addresses: *id038
+      disk_rate_limit: *id039
+      disk_iops_limit: *id040
+      network_rate_limit: *id041
+      hostname: *id042
+      user_data: *id043
+      network_config: *id044
+      dns_servers: *id045
+      dhcp_identifier: *id046
+      firmware: *id047
+      graphics: *id048
+      os: *id049
+      disk_bus: *id050
+      nic_model: *id051
+      clock: *id052
+      tpm: *id053
+      secure_boot: *id054
+      hyperv: *id055
+      drivers: *id056
+      generation_id: *id057
+      smbios_uuid: *id058
+      smbios_serial: *id059
+      secure_boot_2023: *id060
+      boot_order: *id061
+      hardware_revision: *id062
+      devices: *id063
+      video: *id064
+      cloud_init_seed: *id065
+      quiesce_replicas: *id066
+      quiesce_backups: *id067
+      ha: *id068
+      max_loss: *id069
+      on_crash: *id070
+      autostart: *id071
+      autostart_order: *id072
+      autostart_delay: *id073
 """

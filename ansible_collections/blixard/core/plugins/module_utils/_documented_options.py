@@ -584,6 +584,7 @@ MODULES = {
         'ssh_keys': {'type': 'list', 'elements': 'str'},
         'password': {'type': 'str'},
         'packages': {'type': 'list', 'elements': 'str'},
+        'first_boot_only': {'type': 'bool', 'default': False},
         'disks': {
             'type': 'list',
             'elements': 'dict',
@@ -843,6 +844,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
@@ -985,6 +987,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
