@@ -29,8 +29,6 @@ NEW_METHODS: frozenset[str] = frozenset(
 )
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
-    r.UpdateVmRequest: frozenset({"first_boot_only"}),
-    r.ApplyVmRequest: frozenset({"first_boot_only"}),
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
     VmSpec: frozenset({"allow_duplicate_addresses"}),
@@ -39,8 +37,8 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
     r.CreateVmRequest: frozenset({"allow_unprotected"}),
-    r.UpdateVmRequest: frozenset({"allow_unprotected"}),
-    r.ApplyVmRequest: frozenset({"allow_unprotected"}),
+    r.UpdateVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
+    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
     SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
