@@ -52,6 +52,7 @@ class ProblemKind(StrEnum):
     LINK_DOWN = "link_down"
     LINK_DROPS_LARGE_PACKETS = "link_drops_large_packets"
     NODE_UNHEALTHY = "node_unhealthy"
+    NODE_UNSTABLE = "node_unstable"
     NODE_NOT_READY = "node_not_ready"
     LOG_DISK_SLOW = "log_disk_slow"
     DAEMON_STALLED = "daemon_stalled"

@@ -21,6 +21,10 @@ class Fencing(Protocol):
         """
         ...
 
+    def has_killed(self, vm: VmRecord) -> bool:
+        """Return whether the guard has killed the VM's latest guest because the lease ended."""
+        ...
+
     def watch_work(self, is_busy: Callable[[str], bool]) -> None:
         """Set the function that tells whether a loop is working on a VM's files."""
         ...
@@ -51,6 +55,9 @@ class NoFencing:
     """The `Fencing` of a node that holds no lease, and therefore never fences a guest."""
 
     def is_frozen(self, uuid: str) -> bool:
+        return False
+
+    def has_killed(self, vm: VmRecord) -> bool:
         return False
 
     def watch_work(self, is_busy: Callable[[str], bool]) -> None:

@@ -68,7 +68,7 @@ from blixard.state.backup import coverage, imports, live_copies, offsite, restor
 from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import records as devices
-from blixard.state.ha import arming, bmcs, leases, waits
+from blixard.state.ha import arming, bmcs, host_failures, leases, waits
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
@@ -601,6 +601,10 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}"),
     ha.NoteOutageWait: CommandSpec(waits.note_outage, ""),
     ha.EndFailoverWait: CommandSpec(waits.end, "cluster/ha", waits.end_audit_fields),
+    ha.NoteHostFailure: CommandSpec(host_failures.note, "node/{0.node}"),
+    ha.ForgetHostFailures: CommandSpec(
+        host_failures.forget, "cluster/ha", host_failures.forget_audit_fields
+    ),
     ha.ExpireLease: CommandSpec(leases.expire, "node/{0.node}", leases.expire_audit_fields),
     RestartCrashedVm: CommandSpec(
         crashes.restart,

@@ -79,6 +79,7 @@ def append_ha_commands(entries: list[bytes]) -> None:
     _handovers(log)
     _live_changes(log)
     _machine_layouts(log)
+    _host_failures(log)
 
 
 def _admission(log: Log, member: MemberRecord) -> c.AdmitMember:
@@ -243,6 +244,24 @@ def _failovers(log: Log) -> None:
     log.accept(_renewal(log), "h1")
     log.refuse(expire)
     log.accept(replace(expire, renewal=renewal + 1))
+
+
+def _host_failures(log: Log) -> None:
+    log.accept(replace(_renewal(log), node="h2", boot="first"), "h2")
+    log.accept(replace(_renewal(log), boot="first"), "h1")
+    note = ha.NoteHostFailure(node="h1", renewal=log.state.leases["h1"].renewal)
+    log.refuse(replace(note, renewal=0))
+    log.accept(note)
+    log.refuse(note)
+    for boot in ("second", "third"):
+        log.accept(replace(_renewal(log), boot=boot), "h1")
+    log.accept(c.UncordonNode(node="h1"))
+    log.accept(replace(_renewal(log), boot="fourth"), "h1")
+    log.accept(ha.ForgetHostFailures(nodes=("h1", "never")))
+    vm = log.state.vms["stale"]
+    killed = replace(vm.report, state=VmState.FAILED)
+    log.accept(c.ReportVm(uuid=vm.uuid, report=killed, fenced=True), vm.node)
+    log.accept(RestartCrashedVm(uuid=vm.uuid, power_generation=vm.power_generation), vm.node)
 
 
 def _live_changes(log: Log) -> None:

@@ -82,7 +82,8 @@ async def uncordon(session: Session, names: Names) -> None:
     """Allow nodes to accept VMs again.
 
     A drain in progress ends, and VMs that a drain shut down are started. VMs that migrated away
-    stay on their new nodes: see 'blixard node return'.
+    stay on their new nodes: see 'blixard node return'. A host that is avoided because it has kept
+    failing is trusted again.
 
     Examples:
         blixard node uncordon node1

@@ -29,7 +29,7 @@ class NodeCalls(Calls):
     async def uncordon_node(self, name: str) -> r.NodeReply:
         """Uncordon a node, and restart the VMs that its drain shut down.
 
-        A drain of the node that is in progress ends.
+        A drain of the node that is in progress ends. An unstable host is trusted again.
         """
         return await self._unary(r.UncordonNodeRequest(name=name), r.NodeReply)
 

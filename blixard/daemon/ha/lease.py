@@ -50,6 +50,7 @@ def make_lease_loop(
         lease_seconds=settings.ha.lease_seconds,
         watchdog=WatchdogRequest(device, settings.ha.watchdog_timeout_seconds),
         watchdog_extra_seconds=settings.ha.watchdog_extra_seconds,
+        boot_id=host.boot_id(),
         has_watchdog=lambda: bool(device) and (is_fake or Path(device).exists()),
         has_only_own_guests=has_only_own_guests,
         on_renewal=node.metrics.lease.count_renewal,

@@ -208,11 +208,15 @@ class RemoveVm(Value, frozen=True, tag="remove_vm"):
 
 
 class ReportVm(Value, frozen=True, tag="report_vm"):
-    """Reports a VM's observed state. Proposed by the VM's node."""
+    """Reports a VM's observed state. Proposed by the VM's node.
+
+    `fenced` means that the guest has failed because the guard killed it when the lease ended.
+    """
 
     uuid: str
     report: VmReport
     unexamined: bool | UnsetType = UNSET
+    fenced: bool | UnsetType = UNSET
 
 
 class PutImage(Value, frozen=True, tag="put_image"):
@@ -683,7 +687,7 @@ class CordonNode(Value, frozen=True, tag="cordon_node"):
 
 
 class UncordonNode(Value, frozen=True, tag="uncordon_node"):
-    """Uncordons a node, and ends any drain of it that is in progress."""
+    """Uncordons a node, ends any drain of it, and trusts its host again if that is unstable."""
 
     node: str
 
@@ -852,6 +856,8 @@ Body = (
     | ha.SetHaArmed
     | ha.NoteOutageWait
     | ha.EndFailoverWait
+    | ha.NoteHostFailure
+    | ha.ForgetHostFailures
     | crashes.RestartCrashedVm
     | bmc.PutBmc
     | bmc.DropBmc

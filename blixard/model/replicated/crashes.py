@@ -6,6 +6,8 @@ A power request asks for a change of a VM's power state, such as a start or a st
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 
 
@@ -19,6 +21,8 @@ class CrashRecord(Value, frozen=True):
     :param streak: the number of consecutive crashes, which determines the delay of the restart.
     :param restarts: the total number of restarts after crashes.
     :param restarted: whether the restart has been requested.
+    :param fenced: the guest has not crashed, but the guard has killed it. That adds to neither
+        `streak` nor `restarts`, and the restart has no delay.
     """
 
     power_generation: int
@@ -26,6 +30,7 @@ class CrashRecord(Value, frozen=True):
     streak: int = 1
     restarts: int = 0
     restarted: bool = False
+    fenced: bool | UnsetType = UNSET
 
 
 class RestartCrashedVm(Value, frozen=True, tag="restart_crashed_vm"):

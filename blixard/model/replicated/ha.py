@@ -29,6 +29,21 @@ class OutageWait(Value, frozen=True):
     measurement: int
 
 
+class HostFailure(Value, frozen=True):
+    """One unplanned absence of a host.
+
+    :param renewal: the node's last renewal before the failure.
+    :param at_ms: when the failure was recorded, on the wall clock.
+    :param age_ms: the same time on the cluster's monotonic clock.
+    :param is_crash: whether the host had booted when it returned.
+    """
+
+    renewal: int
+    at_ms: int
+    age_ms: int
+    is_crash: bool = False
+
+
 class LeaseRecord(Value, frozen=True):
     """A node's lease, and the node's ability to fence itself.
 
@@ -45,6 +60,10 @@ class LeaseRecord(Value, frozen=True):
     :param fenced_by: the evidence for the expiry; meaningful only in state EXPIRED.
     :param outage: set while the node has not returned since an outage of the cluster.
     :param wait_ended: whether an operator has ended the wait for the missing host.
+    :param expired_age_ms: when the lease expired, on the cluster's monotonic clock.
+    :param boot: the boot ID of the host at its last renewal.
+    :param booted_voters: the voters whose hosts have booted since this node's last sign of life.
+    :param failures: the host's failures since its last quiet period, oldest first.
     """
 
     node: str
@@ -58,6 +77,17 @@ class LeaseRecord(Value, frozen=True):
     fenced_by: FencedBy = FencedBy.LEASE
     outage: OutageWait | UnsetType = UNSET
     wait_ended: bool | UnsetType = UNSET
+    expired_age_ms: int | UnsetType = UNSET
+    boot: str | UnsetType = UNSET
+    booted_voters: tuple[str, ...] | UnsetType = UNSET
+    failures: tuple[HostFailure, ...] | UnsetType = UNSET
+
+    # Do not add a field. A 16th field would lengthen the MessagePack header of older records.
+
+    @property
+    def has_open_failure(self) -> bool:
+        """Whether the node has given no sign of life since the newest failure of its host."""
+        return self.failures is not UNSET and self.failures[-1].renewal == self.renewal
 
     @property
     def fences_itself(self) -> bool:
@@ -79,7 +109,8 @@ class RenewLease(Value, frozen=True, tag="renew_lease"):
     If the command succeeds, the lease lasts `lease_ms` from the time at which the node sent the
     command. `sent_at_ms` is the node's wall clock at that time. `watchdog_ms` is the timeout that
     the guard read back from the watchdog device, plus ``ha.watchdog_extra_seconds``. `turn` is
-    `LeaseRecord.turn` at the time of the proposal.
+    `LeaseRecord.turn` at the time of the proposal. `boot` is the host's boot ID, and is set only if
+    the lease record has another.
     """
 
     node: str
@@ -88,6 +119,7 @@ class RenewLease(Value, frozen=True, tag="renew_lease"):
     guard: bool = False
     watchdog_ms: int = 0
     turn: int | None = None
+    boot: str | UnsetType = UNSET
 
 
 class ArmVms(Value, frozen=True, tag="arm_vms"):
@@ -174,6 +206,19 @@ class EndFailoverWait(Value, frozen=True, tag="end_failover_wait"):
     """
 
     renewals: dict[str, int]
+
+
+class NoteHostFailure(Value, frozen=True, tag="note_host_failure"):
+    """Records a `HostFailure`. Refused if the node's newest renewal is not `renewal`."""
+
+    node: str
+    renewal: int
+
+
+class ForgetHostFailures(Value, frozen=True, tag="forget_host_failures"):
+    """Forgets the failures of hosts after a quiet period."""
+
+    nodes: tuple[str, ...]
 
 
 class SetHaArmed(Value, frozen=True, tag="set_ha_armed"):

@@ -27,7 +27,13 @@ from blixard.model.replicated.commands import (
     CancelOperation,
     ResolveOperation,
 )
-from blixard.model.replicated.ha import ExpireLease, LiftBan, NoteOutageWait
+from blixard.model.replicated.ha import (
+    ExpireLease,
+    ForgetHostFailures,
+    LiftBan,
+    NoteHostFailure,
+    NoteOutageWait,
+)
 from blixard.model.replicated.handover import BeginHandover, CancelHandover
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm_recovery import RecoverVm
@@ -39,6 +45,7 @@ from blixard.scheduler.ha.forecast_inputs import have_same_hosts
 from blixard.scheduler.ha.grace import plan_outage_notes
 from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.unstable_hosts import plan_failure_records
 from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.state.cluster import ClusterState
 
@@ -65,9 +72,11 @@ _EVENTS: dict[type, str] = {
     ExpireLease: "lease expired",
     LiftBan: "power fencing has ended, the node may renew its lease again",
     NoteOutageWait: "a node is missing after an outage of the cluster, and gets time to return",
+    NoteHostFailure: "a host has failed",
+    ForgetHostFailures: "hosts have worked for long enough, and their failures are forgotten",
     BeginHandover: "a VM is down on its node, which must end the guest for a failover",
     CancelHandover: "a VM stays on its node, because its failover is no longer possible or needed",
-    BeginMigration: "a VM has lost its network, and migrates to another node",
+    BeginMigration: "a VM has lost its network or is on an unstable host, and migrates away",
     CancelOperation: "a VM without its network migrates too slowly, and fails over instead",
     RecoverVm: "VM failed over",
     ResolveOperation: "finished a migration whose source is fenced",
@@ -150,6 +159,9 @@ class HaLeaderLoop:
                 self._start(key, self._propose_all([expiry]))
         if "waits" not in self._jobs and (notes := plan_outage_notes(state, watch, ports.timings)):
             self._start("waits", self._propose_all([*notes]))
+        records = plan_failure_records(state, watch, age_ms=ports.age_ms(), timings=ports.timings)
+        if records and "host failures" not in self._jobs:
+            self._start("host failures", self._propose_all([*records]))
         if ports.ask_bmc is not None:
             for query in plan_bmc_queries(state, watch, ports.timings):
                 if (key := f"BMC of {query.node}") not in self._jobs:

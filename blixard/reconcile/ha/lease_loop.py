@@ -2,7 +2,7 @@
 
 The loop needs no hypervisor and starts before the daemon connects to libvirtd, because libvirtd may
 be blocked by a frozen guest, which needs this loop in order to be thawed. A node without
-highly available VMs reports once whether it can fence itself, and then proposes nothing.
+highly available VMs reports whether it can fence itself, and its return after a boot or a failure.
 The modules `arming`, `prospects` and `handover` make the decisions.
 
 The guard is the service that freezes or kills a node's guests when the node's lease expires. An
@@ -44,6 +44,7 @@ from blixard.reconcile.ha.handover import handed_over_guests, has_exited, needs_
 from blixard.reconcile.ha.prospect_tracker import ProspectTracker
 from blixard.reconcile.ha.renewal import LeasePorts, send_renewal
 from blixard.reconcile.local_vms import LocalVms
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.ha.requirements import quorum_blocker
 from blixard.state.pools.disks import has_shared_disk
 
@@ -63,6 +64,8 @@ WAIT_SECONDS = 10.0
 
 A stopping daemon waits equally long for its last command to be applied.
 """
+UNARMED_RELEASE_SECONDS = 1.0
+"""How long a daemon without armed guests tries to announce its stop, which is then no failure."""
 
 
 class LeaseLoop:
@@ -92,6 +95,7 @@ class LeaseLoop:
         self._is_host_shutting_down = False
         self._last_renewal: tuple[float, Ability | None] = (-math.inf, None)
         self._killed: dict[str, bool] = {}
+        self._fenced_starts: dict[str, tuple[int, int]] = {}
         self._on_frozen: Callable[[frozenset[str]], None] = lambda uuids: None
         self.frozen: frozenset[str] = frozenset()
 
@@ -109,7 +113,7 @@ class LeaseLoop:
 
     @property
     def has_armed_guests(self) -> bool:
-        """Whether any VM is armed or on the guard's list. If so, `close` releases the lease."""
+        """Whether any VM is armed or on the guard's list."""
         return bool(self._vm_sets.armed or self.guard.instructions.guarded)
 
     def announce_shutdown(self) -> None:
@@ -141,7 +145,13 @@ class LeaseLoop:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        if self._is_host_shutting_down or not self.has_armed_guests:
+        if self._is_host_shutting_down:
+            return
+        if not self.has_armed_guests:
+            if self._ports.node in self._ports.state().leases:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(UNARMED_RELEASE_SECONDS):
+                        await self._commit(ReleaseLease())
             return
         try:
             async with asyncio.timeout(WAIT_SECONDS):
@@ -157,6 +167,17 @@ class LeaseLoop:
     def is_frozen(self, uuid: str) -> bool:
         vm = self._ports.state().vms.get(uuid)
         return uuid in self.frozen or (vm is not None and vm.current_handover is not None)
+
+    def has_killed(self, vm: VmRecord) -> bool:
+        self._note_fenced_guests()  # The hypervisor's event can come before the next pass.
+        return self._fenced_starts.get(vm.uuid) == (vm.permit_epoch, vm.power_generation)
+
+    def _note_fenced_guests(self) -> None:
+        """Remember which start of each VM the guard ends, because the guard does not."""
+        fenced = self.guard.frozen_guests() & self.guard.instructions.shared
+        for vm in filter(None, map(self._vms.vms.get, fenced)):
+            if vm.settled:
+                self._fenced_starts[vm.uuid] = vm.permit_epoch, vm.power_generation
 
     def watch_work(self, is_busy: Callable[[str], bool]) -> None:
         self._is_busy = is_busy
@@ -243,6 +264,8 @@ class LeaseLoop:
         state = self._ports.state()
         if self._vms.refresh(state) + self._handovers.refresh(state):
             self._vm_sets = VmSets.of(self._vms.vms.values())
+            for uuid in self._fenced_starts.keys() - self._vm_sets.owned:
+                del self._fenced_starts[uuid]
             self._wakeup.set()
 
     async def _run(self) -> None:
@@ -267,6 +290,7 @@ class LeaseLoop:
         """Take all steps that are possible now. Proposals run as tasks, so none delays another."""
         self.guard.refresh()
         self._refresh_vms()
+        self._note_fenced_guests()
         if self._is_caught_up:
             self._update_instructions()
             self._confirm_handovers()
@@ -425,11 +449,15 @@ class LeaseLoop:
                 self._last_renewal = (now, None)
                 self._spawn(self._announce(now + SHUTDOWN_LEASES * ports.lease_seconds))
             return
+        is_boot_new = upgrade_is_finished(state) and not (lease and lease.boot == ports.boot_id)
+        boot = ports.boot_id if is_boot_new else ""
         # A handover needs the lease even for a VM without high availability. Without a lease, the
         # guard would let the watchdog reset the host if the guest is slow to exit.
         if not (self._needs_lease() or self._handovers.vms):
             may_use_ha = lease is not None or not quorum_blocker(state)
-            if not (self._is_caught_up and may_use_ha) or ability.is_recorded(lease):
+            has_returned = lease is not None and (boot or lease.has_open_failure)
+            is_recorded = ability.is_recorded(lease) and not has_returned
+            if not (self._is_caught_up and may_use_ha) or is_recorded:
                 return
         last_at, last_ability = self._last_renewal
         if now - last_at < ports.renewal_seconds and ability == last_ability:
@@ -452,6 +480,7 @@ class LeaseLoop:
             guard=ability.guard,
             watchdog_ms=ability.watchdog_ms,
             turn=lease.turn if lease is not None else 0,
+            boot=boot or UNSET,
         )
         self._spawn(self._renew(renewal, deadline))
 

@@ -11,6 +11,7 @@ import math
 from msgspec.structs import replace
 
 from blixard.model.base import Value
+from blixard.scheduler.ha.brakes import joint_loss_end_ms
 from blixard.scheduler.ha.coverage import host_loss_blocker, shut_down_nodes
 from blixard.scheduler.ha.forecast import Period, forecast_host, period_of
 from blixard.state.cluster import ClusterState
@@ -70,6 +71,7 @@ def assess(
     vms = [assignment.vm for assignment in assignments]
     eligible = {vm.uuid for vm in vms if not arming_blocker(state, vm, now_ms)}
     period, shut_down = period_of(vms, now_ms, state.age_ms), shut_down_nodes(state)
+    period = period._replace(end_age_ms=min(period.end_age_ms, joint_loss_end_ms(state)))
     if last.viable and shut_down - last.shut_down:
         postponed_until = now + JOINT_SHUTDOWN_LEASES * lease_seconds
         last = replace(last, postponed_until=postponed_until, shut_down=frozenset(state.leases))

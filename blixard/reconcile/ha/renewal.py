@@ -30,7 +30,7 @@ class LeasePorts:
     unless the renewal was applied. `has_watchdog` returns whether the configured device exists.
     `on_renewal` is called with ``direct``, ``forwarded`` or ``failed``. `needs_voters` is false if
     the log is in etcd, which has its own quorum. `has_only_own_guests` returns whether a reset
-    would end no foreign guest, which the state may show late.
+    would end no foreign guest, which the state may show late. `boot_id` identifies the host's boot.
     """
 
     node: str
@@ -47,6 +47,7 @@ class LeasePorts:
     needs_voters: bool = True
     has_only_own_guests: Callable[[], bool] = lambda: True
     watchdog_extra_seconds: int = 0
+    boot_id: str = ""
 
     @property
     def renewal_seconds(self) -> float:

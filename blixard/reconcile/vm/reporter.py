@@ -19,9 +19,12 @@ from blixard.reconcile.vm.plan import (
 )
 from blixard.reconcile.vm.streaming import streaming_message
 from blixard.scheduler.placement.guest_cpu import reported_cpu
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.pools.locks import lost_lock_advice
 
 _log = structlog.get_logger(__name__)
+
+_FENCED = "the guest was fenced, because the lease of node {node} ended"
 
 
 class VmReporter:
@@ -45,6 +48,9 @@ class VmReporter:
             cpu = reported_cpu(self._ports.state(), self._ports.node, new_report)
             new_report = replace(new_report, cpu=cpu)
         body = ReportVm(uuid=self._uuid, report=new_report)
+        if self._reports_fencing(record, new_report):
+            new_report = replace(new_report, message=_FENCED.format(node=record.node))
+            body = replace(body, report=new_report, fenced=True)
         if cause == Reason.POOL_UNAVAILABLE:
             body = replace(body, unexamined=True)
         elif new_report.message and new_report.message == record.report.message:
@@ -55,6 +61,16 @@ class VmReporter:
         outcome = await self._ports.propose(body)
         if outcome.code is not None:
             _log.info("report superseded", vm=record.name, reason=outcome.message)
+
+    def _reports_fencing(self, record: VmRecord, new_report: VmReport) -> bool:
+        """Return whether this is the first report of a guest that the guard has killed."""
+        was_on = record.settled and record.report.state in {VmState.RUNNING, VmState.PAUSED}
+        return (
+            was_on
+            and new_report.state is VmState.FAILED
+            and self._ports.fencing.has_killed(record)
+            and upgrade_is_finished(self._ports.state())
+        )
 
     async def report_message(self, message: str) -> None:
         """Replace the VM's status message."""

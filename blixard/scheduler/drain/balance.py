@@ -30,6 +30,7 @@ from blixard.scheduler.vm.update import effective_power
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import is_unstable
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.tables import vms as vm_table
@@ -230,7 +231,7 @@ def is_eligible_node(state: ClusterState, node: str) -> bool:
     """Return whether rebalancing may migrate VMs from and to the node."""
     is_down = state.nodes[node].silent_since_ms or unhealthy_reason(state, node)
     is_locked = state.maintenance_lock is not None and node in state.maintenance_lock.nodes
-    return node not in state.cordons and not (is_down or is_locked)
+    return node not in state.cordons and not (is_down or is_locked or is_unstable(state, node))
 
 
 def _node_load(state: ClusterState, name: str) -> _NodeLoad:

@@ -38,8 +38,9 @@ def host_loss_blocker(state: ClusterState, node: str, *, needs_voters: bool = Tr
         cut = describe_cut(state, {voter.name for voter in state.voters()} - {node})
         cause = f", because {cut} is down" if cut else ""
         return f"the cluster would have no quorum without the VM's host{cause}"
-    others = [name for name in lost_nodes(state, LeaseWatch()) if name != node]
-    if suggests_network_failure(state, len(others) + 1):
+    lost = lost_nodes(state, LeaseWatch(), also_lost=[node])
+    if suggests_network_failure(state, len(lost)):
+        others = [name for name in lost if name != node]
         return (
             f"the loss of another host besides {', '.join(others)} would suggest a network "
             "failure, which starts no failover"

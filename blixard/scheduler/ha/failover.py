@@ -30,6 +30,8 @@ from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import assignments as device_assignments
 from blixard.state.ha import pool_reservation, requirements
+from blixard.state.ha.host_failures import unstable_nodes
+from blixard.state.liveness import unreachable_since
 from blixard.state.placement.capacity import free_capacity
 from blixard.state.pools import ceph_clients
 from blixard.state.pools.failover import fencing_blocker
@@ -165,7 +167,10 @@ def choose_target(
 def _pool_targets(state: ClusterState, vm: VmRecord) -> Iterator[StandbyRecord]:
     """Yield the shared disks as a replica on each node, best first. The first usually suffices."""
     left = pool_reservation.left_by_replicas(state, vm.node, free_capacity(state))
-    for node in sorted(left, key=lambda node: pool_reservation.preference(left, node)):
+    unstable = unstable_nodes(state)
+    for node in sorted(
+        left, key=lambda node: (node in unstable, pool_reservation.preference(left, node))
+    ):
         if replica := failover.replica_on(state, vm, node):
             yield replica
 
@@ -174,9 +179,20 @@ def _power(state: ClusterState, vm: VmRecord) -> Power:
     return Power.RUNNING if starts(state, vm) else Power.STOPPED
 
 
+def is_restarting(state: ClusterState, node: str) -> bool:
+    """Return whether the node's daemon has stopped, and may be back in a moment.
+
+    Such a node remains a target until it counts as unreachable, so that a restart disarms no VM of
+    another node. A failover to it waits until then.
+    """
+    lease = state.leases.get(node)
+    is_released = lease is not None and lease.state is LeaseState.RELEASED
+    return is_released and not unreachable_since(state, node)
+
+
 def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> str:
     lease = state.leases.get(replica.node)
-    if lease is not None and lease.state is not LeaseState.ACTIVE:
+    if lease and lease.state is not LeaseState.ACTIVE and not is_restarting(state, replica.node):
         role = "node" if vm.location.is_shared else "replica node"
         return f"the lease of {role} {replica.node} is {lease.state.replace('_', ' ')}"
     if (attempt := vm.current_attempt) is not None and replica.node in attempt.failed_nodes:
@@ -218,6 +234,7 @@ def plan_failovers(
             commands += [
                 _command(assignment, lease.renewal)
                 for assignment in possible
+                if not is_restarting(state, assignment.target)
                 if not assignment.starts
                 or has_turn(assignment.vm.owner, assignment.vm.spec.autostart_order, orders)
             ]
@@ -234,7 +251,9 @@ def _deletions(state: ClusterState, node: str) -> list[Assignment]:
         if vm.is_armed and vm.spec.ha is HaMode.RESTART and vm.moving is UNSET
         if ceph_clients.is_complete(state, vm)
     )
-    return [assignment for assignment in assignments if assignment.target]
+    return [
+        found for found in assignments if found.target and not is_restarting(state, found.target)
+    ]
 
 
 def starting_vms(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[VmRecord]:

@@ -80,7 +80,7 @@ def _tenants(state: ClusterState) -> frozenset[str] | None:
 
 
 def _lease_inputs(lease: LeaseRecord) -> LeaseRecord:
-    return replace(lease, renewal=0, renewed_at_ms=0, turn=0)
+    return replace(lease, renewal=0, renewed_at_ms=0, turn=0, booted_voters=UNSET)
 
 
 def _pool_inputs(pool: PoolRecord) -> PoolRecord:

@@ -17,8 +17,8 @@ from blixard.state.cluster import ClusterState
 
 
 def is_after_outage(lease: LeaseRecord, watch: LeaseWatch) -> bool:
-    """Return whether the node has not returned since an outage of the cluster."""
-    return lease.outage is not UNSET or watch.is_missing_since_outage(lease.node)
+    """Return whether the node has not returned since a cold start of the cluster."""
+    return lease.outage is not UNSET or lease.node in watch.missing_since_cold_start
 
 
 def extension_ms(lease: LeaseRecord) -> int:

@@ -4,7 +4,8 @@ The leader begins a *handover*, the VM's node ends the guest and confirms that, 
 fails the VM over. A handover begins only while the VM has a target, because ending a guest that
 cannot start elsewhere would only lose its memory.
 
-A guest that has only lost its network gets the chance to migrate live before its handover.
+A guest that has only lost its network gets the chance to migrate live before its handover. The
+guests of an unstable host only migrate.
 """
 
 from __future__ import annotations
@@ -18,9 +19,15 @@ from blixard.model.replicated.handover import BeginHandover, CancelHandover, Han
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler import faults
-from blixard.scheduler.ha import lost_network
+from blixard.scheduler.ha import lost_network, unstable_hosts
 from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
-from blixard.scheduler.ha.failover import Assignment, after_failover, choose_target, in_start_order
+from blixard.scheduler.ha.failover import (
+    Assignment,
+    after_failover,
+    choose_target,
+    in_start_order,
+    is_restarting,
+)
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
@@ -34,7 +41,8 @@ class HandoverPlan(NamedTuple):
     """The commands that are due, and the input for the next call of `plan_handovers`.
 
     `ready_since_ms` says, by UUID, since when each VM has had both a fault and a target. For a
-    lost network, a second key says since when that network has worked on another node.
+    lost network, a second key says since when that network has worked on another node. For a
+    VM of an unstable host, a third key says when its migration was last planned.
     """
 
     commands: list[HandoverCommand]
@@ -113,10 +121,36 @@ def plan_handovers(
             wait_ms = timings.next_node_ms if vm.current_attempt else timings.fault_grace_ms
             if faults.network_fault(state, vm):  # One cable may carry the storage too.
                 wait_ms = min(wait_ms, timings.network_deadline_ms)
-            if now_ms - since_ms >= wait_ms:
+            if now_ms - since_ms >= wait_ms and not is_restarting(state, assignment.target):
                 plan.commands.append(begin_command(state, vm, is_automatic=True))
         state = after_failover(state, assignment)
+    _plan_evacuations(state, plan, ready_since_ms, now_ms=now_ms, timings=timings)
     return plan
+
+
+def _plan_evacuations(
+    state: ClusterState,
+    plan: HandoverPlan,
+    ready_since_ms: Mapping[str, int],
+    *,
+    now_ms: int,
+    timings: HaTimings,
+) -> None:
+    """Add one migration off an unstable host to `plan`, unless VMs that are down come first."""
+    if cluster_brake(state, LeaseWatch()):
+        return
+    retry_ms = timings.evacuation_retry_ms
+    for vm in unstable_hosts.leaving_vms(state):
+        key = f"{vm.uuid} unstable"
+        if (tried_ms := ready_since_ms.get(key)) is not None:
+            plan.ready_since_ms[key] = tried_ms
+        is_due = tried_ms is None or now_ms - tried_ms >= retry_ms
+        if plan.commands or not is_due or lost_network.must_wait(state, vm, retry_ms):
+            continue
+        plan.ready_since_ms[key] = now_ms
+        # What prevents a live migration may be temporary, so the first attempt restarts no guest.
+        if step := unstable_hosts.plan_evacuation(state, vm, may_restart=tried_ms is not None):
+            plan.commands.append(step)
 
 
 def _has_only_lost_network(state: ClusterState, vm: VmRecord) -> bool:
@@ -193,6 +227,8 @@ def _next_step(
         return cancel if is_overdue else None
     if vm.deleting or vm.spec.ha is not HaMode.RESTART or not assignment.target:
         return cancel
+    if handover.is_fenced and is_restarting(state, assignment.target):
+        return None
     if handover.is_fenced:
         return RecoverVm(uuid=vm.uuid, expect_revision=vm.revision, node=assignment.target)
     is_pointless = _guard_blocker(state, vm.node) or not _fault(state, vm)

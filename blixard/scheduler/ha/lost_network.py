@@ -70,21 +70,29 @@ def plan_live_migration(
     """
     losses = {node: uplink_losses(state, node, vm) for node in state.nodes}
     is_due = is_overdue or losses[vm.node] >= FLAPPING_LOSSES
-    if not is_due or vm.moving or _must_wait(state, vm, retry_ms):
+    if not is_due or vm.moving or must_wait(state, vm, retry_ms):
         return None
     for losses_max in range(FLAPPING_LOSSES if is_overdue else 1):
         excluded = {node for node, count in losses.items() if count > losses_max}
         request = MigrationRequest(vm=vm.name, live=True, excluded_nodes=excluded)
         with suppress(BlixardError):
-            body = plan_migration(state, request)
-            notes = (f"high availability: {network_fault(state, vm)}", *body.operation.notes)
-            # Each migration raises the VM's revision, so the ID is new without a random source.
-            new_id = hashlib.sha256(f"{vm.uuid} {vm.revision}".encode()).hexdigest()[:8]
-            return replace(body, operation=replace(body.operation, id=new_id, notes=notes))
+            return plan_automatic_migration(state, vm, request, network_fault(state, vm))
     return None
 
 
-def _must_wait(state: ClusterState, vm: VmRecord, retry_ms: int) -> bool:
+def plan_automatic_migration(
+    state: ClusterState, vm: VmRecord, request: MigrationRequest, cause: str
+) -> BeginMigration:
+    """Like `plan_migration`, but the operation has an ID, and a note that names its cause."""
+    body = plan_migration(state, request)
+    notes = (f"high availability: {cause}", *body.operation.notes)
+    # Each migration raises the VM's revision, so the ID is new without a random source.
+    new_id = hashlib.sha256(f"{vm.uuid} {vm.revision}".encode()).hexdigest()[:8]
+    return replace(body, operation=replace(body.operation, id=new_id, notes=notes))
+
+
+def must_wait(state: ClusterState, vm: VmRecord, retry_ms: int) -> bool:
+    """Return whether the VM's node has enough migrations, or the VM's last one has just failed."""
     outgoing = [op for op in state.operations.values() if op.source == vm.node and op.vm]
     return sum(not op.ended for op in outgoing) >= MIGRATIONS_PER_NODE_MAX or any(
         op.vm == vm.uuid

@@ -21,11 +21,11 @@ class HaTimings(Value, frozen=True):
     :param new_leader_ms: the time for which a new leader expires no lease, so that the nodes can
         find the leader and renew.
     :param outage_ms: if the cluster has no leader for longer than this, that counts as an outage.
-    :param outage_grace_ms: the additional time before a lease expires after an outage, because
-        links and hosts return at different times.
+    :param outage_grace_ms: the additional time before a lease expires after a cold start, because
+        hosts boot at different speeds.
     :param shutdown_grace_ms: the additional time before the lease of a host expires, if the host
         has shut down cleanly.
-    :param cold_start_wait_ms: how long after an outage a failover that would lose data waits for
+    :param cold_start_wait_ms: how long after a cold start a failover that would lose data waits for
         the missing host.
     :param start_timeout_ms: how long a VM that does not start delays the failover of the VMs that
         come later in the start order.
@@ -40,6 +40,8 @@ class HaTimings(Value, frozen=True):
     :param network_deadline_ms: when such a VM fails over instead. This is one lease, so the guest
         is ended no earlier, and restarts no later, than on a host that has lost all its links.
     :param handover_timeout_ms: when the leader cancels a handover that cannot complete.
+    :param evacuation_retry_ms: the pause between two attempts to move a VM off an unstable host.
+    :param trust_after_ms: how long after a host's last failure all its failures are forgotten.
     """
 
     margin_ms: int = 5_000
@@ -57,6 +59,8 @@ class HaTimings(Value, frozen=True):
     network_grace_ms: int = 10_000
     network_deadline_ms: int = 30_000
     handover_timeout_ms: int = 60_000
+    evacuation_retry_ms: int = 15_000
+    trust_after_ms: int = 6 * 3_600_000
 
 
 _SCALED = (

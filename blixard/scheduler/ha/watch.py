@@ -5,7 +5,8 @@ renewal was sent, so the measured silence never exceeds the real silence, on any
 can therefore use the measurements that it made as a follower. That saves time when the failed host
 was the previous leader.
 
-An outage is a long period in which this node knew no leader.
+An outage is a long period in which this node knew no leader. It is a *cold start* if the
+surviving hosts have booted meanwhile.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from blixard.model.base import Value
 from blixard.model.ha import LeaseState
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import has_missed_cold_start
 
 _RENEWALS_AFTER_OUTAGE = 2
 """The number of renewals that prove that a node has returned after an outage.
@@ -39,12 +41,14 @@ class LeaseWatch(Value, frozen=True):
     :param sightings: by node name.
     :param quorum_ms: when this node last knew a leader; None if it has known none yet.
     :param leader_since_ms: since when this node has been the leader; None if it is not the leader.
+    :param missing_since_cold_start: the nodes that have not returned since a cold start.
     """
 
     now_ms: int = 0
     sightings: dict[str, Sighting] = {}
     quorum_ms: int | None = None
     leader_since_ms: int | None = None
+    missing_since_cold_start: frozenset[str] = frozenset()
 
     def silence_ms(self, node: str, renewal: int) -> int:
         """Return how long `renewal` has been the node's newest renewal; 0 if it was not seen."""
@@ -52,11 +56,6 @@ class LeaseWatch(Value, frozen=True):
         if sighting is None or sighting.renewal != renewal:
             return 0
         return self.now_ms - sighting.since_ms
-
-    def is_missing_since_outage(self, node: str) -> bool:
-        """Return whether the node has not returned since an outage of the cluster."""
-        sighting = self.sightings.get(node)
-        return sighting is not None and sighting.renewal < sighting.back_at
 
 
 def observe(
@@ -96,4 +95,10 @@ def observe(
         sightings=sightings,
         quorum_ms=now_ms if has_leader else watch.quorum_ms,
         leader_since_ms=leader_since_ms if is_leader else None,
+        missing_since_cold_start=frozenset(
+            node
+            for node in state.armed_by_node
+            if (sighting := sightings.get(node)) and sighting.renewal < sighting.back_at
+            if has_missed_cold_start(state, state.leases[node])
+        ),
     )

@@ -12,6 +12,7 @@ from typing import Generic, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.ha import HaMode
 from blixard.model.placement import NodeVerdict, PlacementSpec, Verdict
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.platform import check_nic_model
@@ -20,6 +21,7 @@ from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
+from blixard.state.ha.host_failures import unstable_reason
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.health import unhealthy_reason
 from blixard.state.placement import affinity, capacity
@@ -142,6 +144,9 @@ def placement_objections(
     Insufficient capacity is a hard objection only if the operator has configured capacity limits.
     """
     yield from constraint_objections(state, vm, node, migrating_vms)
+    if vm.spec.ha is HaMode.RESTART and (why := unstable_reason(state, node)):
+        remedy = f"once the host is repaired, run 'blixard node uncordon {node}'"
+        yield Objection(f"{why}, and gets no VMs with high availability: {remedy}", "on_node")
     if why := devices.node_blocker(state, vm, node):
         yield Objection(why, devices.FIELD)
     if why := capacity.capacity_blocker(state, node, vm):

@@ -21,6 +21,7 @@ from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.placement.replica_warnings import drops_replica
 from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import unstable_nodes
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.placement import affinity, capacity
 from blixard.state.scope import ScopedState
@@ -49,6 +50,8 @@ _SOFT_AFFINITY_COST = 10_000
 """Cost of violating a soft affinity rule. Outweighs all memory costs."""
 _MAINTENANCE_COST = 1_000_000
 """Cost of a node that the owner of the maintenance lock may take down. Outweighs soft affinity."""
+_UNSTABLE_COST = 2_000_000
+"""Cost of a host that keeps failing. Outweighs a planned maintenance."""
 _HARD_CONSTRAINT_COST = 10_000_000
 """Cost of violating a hard constraint. Outweighs all soft affinity rules."""
 _NOT_A_CANDIDATE = 1_000_000_000
@@ -222,6 +225,7 @@ def _constraint_costs(
             if needs_copy(state, volume)
         )
     yield from zip(state.cordons, repeat(_HARD_CONSTRAINT_COST))
+    yield from zip(unstable_nodes(state), repeat(_UNSTABLE_COST))
     if state.maintenance_lock is not None:
         yield from zip(state.maintenance_lock.nodes, repeat(_MAINTENANCE_COST))
     if vm.spec.placement == _UNCONSTRAINED:

@@ -9,6 +9,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.devices.reservation import lacks_spare_devices
 from blixard.state.failover import vms_left_on
 from blixard.state.ha import reservation
+from blixard.state.ha.host_failures import is_unstable
 from blixard.state.indexes import node_load
 from blixard.state.network.usage import unavailable_reason
 from blixard.state.nodes.health import unhealthy_reason
@@ -26,6 +27,7 @@ def is_poor_failover_target(state: ClusterState, vm: VmRecord, node: str) -> boo
         return False
     return (
         bool(unhealthy_reason(state, node) or unavailable_reason(state, node, vm.spec.nics))
+        or is_unstable(state, node)
         or _lacks_capacity(state, vm, node)
         or bool(affinity.affinity_blocker(state, vm, node, vms_left_on(state, vm.node)))
         or _splits_group(state, vm, node)

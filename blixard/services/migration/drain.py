@@ -39,6 +39,7 @@ from blixard.services.views import records as views
 from blixard.services.views.operations import operation_view
 from blixard.services.vm.volume_moves import evacuate
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import is_unstable
 from blixard.state.migration.drain import active_batch
 
 MEASURE_CONCURRENCY = 16
@@ -77,12 +78,12 @@ async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeR
 
 
 async def uncordon_node(ctx: CallContext, request: r.UncordonNodeRequest) -> r.NodeReply:
-    """Uncordon a node, so that it accepts VMs again."""
+    """Uncordon a node, so that it accepts VMs again. An unstable host is trusted again."""
 
     def decide(state: ClusterState) -> Decision:
         check_node(state, request.name)
-        cordoned = request.name in state.cordons
-        return Decision(body=c.UncordonNode(node=request.name) if cordoned else None)
+        is_avoided = request.name in state.cordons or is_unstable(state, request.name)
+        return Decision(body=c.UncordonNode(node=request.name) if is_avoided else None)
 
     return _node_reply(ctx, request.name, changed=await ctx.commit(decide) is not None)
 

@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import UTC, datetime
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS, MemberState
 from blixard.model.maintenance import ROLLING_DRAIN_REASON
 from blixard.model.placement import NodeState
 from blixard.model.problem import Problem, ProblemKind, Severity
+from blixard.model.replicated.ha import HostFailure
 from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_bytes
+from blixard.scheduler.ha.timings import HaTimings
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.storage import describe_low_space
 from blixard.services.problems.text import join_names
+from blixard.state.ha.host_failures import unstable_nodes
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import active_batch, is_cleanly_drained, node_state
 from blixard.state.nodes.health import host_faults
 from blixard.state.nodes.links import cut_peers, renews_through_peer
 
 MEMORY_USED_MAX = 0.95
+_FAILURES_SHOWN = 3
 _SYNC_CLOCK = (
     "run 'timedatectl set-ntp true', after installing chrony if the host has no time service. If "
     "chrony is already running, run 'chronyc makestep'"
@@ -107,6 +112,30 @@ def unhealthy(facts: Facts) -> Iterator[Problem]:
                 detail="; ".join(fault.reason for fault in faults),
                 remedy=", and ".join(fault.remedy for fault in faults),
             )
+
+
+def unstable(facts: Facts) -> Iterator[Problem]:
+    """Report the hosts that keep failing, with their latest failures."""
+    for name in unstable_nodes(facts.state):
+        failures = facts.state.leases[name].failures or ()
+        yield _problem(
+            name,
+            ProblemKind.NODE_UNSTABLE,
+            Severity.WARNING,
+            summary=f"node {name} has failed {len(failures)} times, so VMs avoid it",
+            detail="; ".join(map(_describe_failure, failures[-_FAILURES_SHOWN:])),
+            remedy=facts.privileged(
+                f"check the cables, the power and the kernel log of {name}. VMs with high "
+                f"availability leave the host until {roughly(HaTimings().trust_after_ms / 1000)} "
+                f"after its last failure. Once it is repaired, run 'blixard node uncordon {name}'"
+            ),
+        )
+
+
+def _describe_failure(failure: HostFailure) -> str:
+    moment = datetime.fromtimestamp(failure.at_ms / 1000, UTC)
+    event = "crashed or lost power" if failure.is_crash else "lost contact with the cluster"
+    return f"{event} at {moment:%Y-%m-%d %H:%M:%S} UTC"
 
 
 def not_ready(facts: Facts) -> Iterator[Problem]:

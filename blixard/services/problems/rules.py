@@ -74,6 +74,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     policies.unusable,
     nodes.not_joined,
     nodes.unhealthy,
+    nodes.unstable,
     links.down,
     links.dropping_large_packets,
     nodes.low_disks,

@@ -24,7 +24,9 @@ from blixard.model.replicated.ha import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.ha import host_failures
 from blixard.state.outcome import Refused
+from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 
 RuleResult = tuple[ClusterState, str]
 
@@ -42,7 +44,13 @@ def put(state: ClusterState, lease: LeaseRecord) -> ClusterState:
 def renewed(lease: LeaseRecord) -> LeaseRecord:
     """Return the lease after a sign of life from its node, which cancels an expiry."""
     return replace(
-        lease, renewal=lease.renewal + 1, state=LeaseState.ACTIVE, outage=UNSET, wait_ended=UNSET
+        lease,
+        renewal=lease.renewal + 1,
+        state=LeaseState.ACTIVE,
+        outage=UNSET,
+        wait_ended=UNSET,
+        expired_age_ms=UNSET,
+        booted_voters=UNSET,
     )
 
 
@@ -100,6 +108,9 @@ def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResu
     old = state.leases.get(body.node) or LeaseRecord(node=body.node)
     check_not_banned(old)
     check_not_from_before_shutdown(old, body.turn)
+    if body.boot:
+        state = host_failures.with_boot(state, old, body.boot)
+        old = state.leases[body.node]
     lease_ms, watchdog_ms = body.lease_ms, body.watchdog_ms
     shortens = lease_ms < old.lease_ms or 0 < watchdog_ms < old.watchdog_ms
     if shortens and body.node in state.armed_by_node:
@@ -129,6 +140,8 @@ def expire(state: ClusterState, command: c.Command, body: ExpireLease) -> RuleRe
         raise Refused(Code.CONFLICT, f"the lease of node {body.node} has already expired")
     if body.fenced_by is FencedBy.LEASE:
         check_fences_itself(lease)
+    if command.level >= RELEASE_0_20_LEVEL:
+        lease = replace(lease, expired_age_ms=state.age_ms)
     return put(state, replace(lease, state=LeaseState.EXPIRED, fenced_by=body.fenced_by)), body.node
 
 

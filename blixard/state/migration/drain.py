@@ -31,6 +31,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
+from blixard.state.ha import host_failures
 from blixard.state.legacy_messages import stored_message
 from blixard.state.outcome import Refused
 from blixard.state.placement import cordons
@@ -273,6 +274,8 @@ def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> R
         and operation.source == body.node
     ):
         state = cancel_batch(state, operation)
+    if host_failures.is_unstable(state, body.node):
+        state = host_failures.without_failures(state, [body.node])
     return cordons.lift_cordon(state, body.node), body.node
 
 

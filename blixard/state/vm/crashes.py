@@ -52,18 +52,33 @@ def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
     return replace(new, crash=crash)
 
 
+def with_fencing_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
+    """Return `new` with a pending restart, after a report that the guard has killed the guest."""
+    if not old.settled or old.report.state not in {VmState.RUNNING, VmState.PAUSED}:
+        return new
+    last = old.crash or CrashRecord(power_generation=0, at_ms=0)
+    crash = CrashRecord(
+        power_generation=new.power_generation,
+        at_ms=now_ms,
+        streak=0,
+        restarts=last.restarts,
+        fenced=True,
+    )
+    return replace(new, crash=crash)
+
+
 def pending_crash(vm: VmRecord) -> CrashRecord | None:
     """Return the VM's last crash if the restart is still pending, or None."""
     crash = vm.crash
     if crash is UNSET or crash.restarted or crash.power_generation != vm.power_generation:
         return None
-    is_wanted = vm.restarts_after_crash and vm.power is Power.RUNNING
+    is_wanted = (crash.fenced or vm.restarts_after_crash) and vm.power is Power.RUNNING
     return crash if is_wanted and vm.state is VmState.FAILED else None
 
 
 def delay_seconds(crash: CrashRecord) -> int:
     """Return the delay between a crash and the restart."""
-    return DELAYS_SECONDS[min(crash.streak, len(DELAYS_SECONDS)) - 1]
+    return 0 if crash.fenced else DELAYS_SECONDS[min(crash.streak, len(DELAYS_SECONDS)) - 1]
 
 
 def restart_blocker(state: ClusterState, vm: VmRecord) -> str:
@@ -76,7 +91,9 @@ def describe(state: ClusterState, vm: VmRecord) -> str:
     if (crash := pending_crash(vm)) is None:
         return ""
     if reason := restart_blocker(state, vm):
-        return f"the restart after the crash is waiting: {reason}"
+        return f"the restart{'' if crash.fenced else ' after the crash'} is waiting: {reason}"
+    if crash.fenced:
+        return "restarting"
     return f"restarting {delay_seconds(crash)} s after the crash (attempt {crash.streak})"
 
 
@@ -100,7 +117,7 @@ def restart(
             crash,
             power_generation=generation,
             at_ms=state.clock_ms,
-            restarts=crash.restarts + 1,
+            restarts=crash.restarts + (not crash.fenced),
             restarted=True,
         ),
     )
@@ -110,6 +127,8 @@ def restart(
 def audit_fields(
     before: ClusterState, command: c.Command, body: RestartCrashedVm
 ) -> tuple[str, ...]:
-    """Return the audit fields: the number of crashes in a row."""
+    """Return the audit fields: the number of crashes in a row, or that the guest was fenced."""
     vm = before.vms.get(body.uuid)
-    return () if vm is None or vm.crash is UNSET else (f"attempt={vm.crash.streak}",)
+    if vm is None or vm.crash is UNSET:
+        return ()
+    return ("fenced",) if vm.crash.fenced else (f"attempt={vm.crash.streak}",)

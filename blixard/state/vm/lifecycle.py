@@ -360,7 +360,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
     reported = replace(vm, report=body.report, unexamined=body.unexamined)
-    reported = crashes.with_crash_recorded(vm, reported, state.clock_ms)
+    record_end = crashes.with_fencing_recorded if body.fenced else crashes.with_crash_recorded
+    reported = record_end(vm, reported, state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)
     if command.level >= LOST_DISKS_LEVEL:

@@ -25,6 +25,7 @@ TESTED_ELSEWHERE = {
     "duplicate_host_uuid": f"{LAB}::test_host_gets_its_own_uuid",
     "network_path_down": f"{LAB}::test_blocked_port_is_opened",
     "vm_nic_disconnected": f"{LAB}::test_guest_is_attached_to_its_recreated_bridge",
+    "node_unstable": "ha/test_unstable_hosts.py::test_flapping_host_is_emptied_and_avoided",
     "state_diverged": "cluster/test_state_check.py::test_leader_agent_and_witness_are_repaired",
     "live_copy_stalled": "vm/test_live_restore.py::test_advice_and_waiting_work",
     "vm_disk_lost": "vm/test_lost_disks.py::test_advice_restores_only_the_lost_disks",

@@ -66,13 +66,34 @@ def test_failover_begins_when_the_status_says(
 
 def test_node_that_joins_again_is_not_missing_since_an_earlier_outage() -> None:
     cluster, watch = HaCluster(), LeaseWatch()
+    cluster.add_vm()
     for now_ms, (renewal, is_missing) in enumerate([(500, True), (502, False), (1, False)]):
         lease = ha.LeaseRecord(node="n1", renewal=renewal)
         state = replace(cluster.state, leases=cluster.state.leases.insert("n1", lease))
         watch = observe(
             watch, state, now_ms, has_leader=True, is_leader=True, timings=cluster.timings
         )
-        assert watch.is_missing_since_outage("n1") == is_missing
+        assert ("n1" in watch.missing_since_cold_start) == is_missing
+
+
+@pytest.mark.parametrize(
+    ("booted", "seconds"), [((), 50), (("n2",), 50), (("n3",), 50), (("n2", "n3"), 600)]
+)
+def test_only_the_boot_of_the_surviving_hosts_makes_a_cold_start(
+    booted: tuple[str, ...], seconds: int
+) -> None:
+    cluster = HaCluster()
+    cluster.add_vm()
+    for node in cluster.names:  # An earlier cold start, which n1 has survived, does not count.
+        cluster.renew(node, boot="first")
+        cluster.renew(node, boot="second")
+    cluster.run(20)
+    cluster.fail("n1")
+    cluster.run(60, has_quorum=False)
+    for node in booted:
+        cluster.renew(node, boot="third")
+    cluster.run(1)
+    assert cluster.seconds_until_failover() == seconds
 
 
 def test_host_that_returns_keeps_its_vm_and_gets_a_new_wait() -> None:

@@ -34,7 +34,7 @@ from blixard.model.replicated.commands import PutPlatform
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.devices import PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
-from blixard.model.replicated.ha import SetHaArmed
+from blixard.model.replicated.ha import HostFailure, LeaseRecord, SetHaArmed
 from blixard.model.replicated.health import BridgeLink, LinkFault, LinkRole, NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
@@ -312,6 +312,9 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("node_unreachable", "node/n2", "blixard doctor", [lose("n2")]),
     ("node_unreachable", "node/n2", "join the host again", [recover_on_n1]),
     ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
+    ("node_unstable", "node/n2", "node uncordon n2",
+     [put("leases", "n1", LeaseRecord("n1")),
+      put("leases", "n2", LeaseRecord("n2", failures=(HostFailure(0, 0, 0),) * 2))]),
     ("link_down", "node/n1", "between n1 and n2", [fail_link(0)]),
     ("link_drops_large_packets", "node/n1", "on that link to 9000", [fail_link(9000)]),
     ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),

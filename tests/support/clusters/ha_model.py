@@ -27,6 +27,7 @@ from blixard.scheduler.ha.failover import plan_failovers
 from blixard.scheduler.ha.grace import plan_outage_notes
 from blixard.scheduler.ha.handover import plan_handovers
 from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.unstable_hosts import plan_failure_records
 from blixard.scheduler.ha.watch import LeaseWatch, observe
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -207,6 +208,10 @@ class HaCluster:
             )
             for note in plan_outage_notes(self.state, self.watch, self.timings):
                 self.commit(note)
+            for record in plan_failure_records(
+                self.state, self.watch, age_ms=self.now_ms, timings=self.timings
+            ):
+                self.commit(record)
             for expiry in plan_expiries(self.state, self.watch, self.timings):
                 self.commit(expiry)
             for failover in plan_failovers(

@@ -31,12 +31,16 @@ _SHORTENED_INTERVALS = (
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Run the tests of `new_cluster` in virtual time. ``--long`` adds a run in real time."""
+    """Run the tests of `new_cluster` in virtual time. ``--long`` adds a run in real time.
+
+    A test that is marked `long` runs only in real time, unless it is marked `virtual_time` too.
+    """
     real = {"real": asyncio.new_event_loop}
-    is_real = any(map(item.get_closest_marker, ("long", "real_time")))
+    is_virtual = item.get_closest_marker("virtual_time")
+    is_real = any(map(item.get_closest_marker, ("long", "real_time"))) and not is_virtual
     if is_real or "new_cluster" not in item.fixturenames:
         return real
-    is_repeated = config.getoption("--long") and not item.get_closest_marker("virtual_time")
+    is_repeated = config.getoption("--long") and not is_virtual
     return {"simulated": VirtualLoop} | (real if is_repeated else {})
 
 

@@ -17,6 +17,7 @@ KEEPALIVE_SECONDS = 6.0
 """The longest time until a process notices that its connection is broken."""
 STANDBY_SUFFIX = "-standby"
 """Ends a host's name on the second switch."""
+_RETRANSMISSION_SECONDS = 0.2
 _END = object()
 
 
@@ -30,6 +31,8 @@ class Network:
         self.failed_switch: int | None = None
         self.drops_jumbo_frames = False
         """Whether the first switch drops the full-size probes. Other packets have no size."""
+        self.host_losses: dict[str, float] = {}
+        """The share of its packets that a host loses, on all its addresses."""
         self._connections: dict[Callable[[], None], tuple[Process, Process]] = {}
 
     def connects(self, source: Process, target: Process) -> bool:
@@ -37,6 +40,15 @@ class Network:
         if source.has_ended or target.has_ended:
             return False
         return not (self._cuts and self.is_cut(source.host, target.host))
+
+    def delay(self, source: Process, target: Process) -> float:
+        """Return the time that a message takes. TCP doubles its timeout after each lost packet."""
+        loss = max(self.host_losses.get(process.host, 0) for process in (source, target))
+        seconds, timeout = self.latency, _RETRANSMISSION_SECONDS
+        if loss and source.host not in {"", target.host}:
+            while seconds < KEEPALIVE_SECONDS and self._loop.random.random() < loss:
+                seconds, timeout = seconds + timeout, 2 * timeout
+        return seconds
 
     def is_cut(self, *hosts: str) -> bool:
         """Return whether two hosts are partitioned from each other."""
@@ -87,7 +99,7 @@ class Network:
             except Exception as raised:
                 error = raised
             if on_break in self._connections:
-                source.call_later(self.latency, resolve_future, reply, result, error)
+                source.call_later(self.delay(source, target), resolve_future, reply, result, error)
 
         def on_break() -> None:
             error = Unreachable(Code.UNAVAILABLE, f"the connection to {target.host} was lost")

@@ -161,7 +161,10 @@ class Peers(PeerConnections):
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
         if peer := self._find(to):
-            receive, latency = peer._node.engine.receive, self._network.latency
+            receive, latency = (
+                peer._node.engine.receive,
+                self._network.delay(self.process, peer.process),
+            )
             peer.process.call_later(latency, receive, self._identity.number, messages)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:

@@ -117,7 +117,6 @@ class _Run:
     def __init__(self, seed: int, variant: Variant, root: Path, trace: bool) -> None:
         self.seed, self._variant, self._root, self._is_traced = seed, variant, root, trace
         self._actors: list[Actor] = []
-        self._running: list[Actor] = []
         self._accepted = 0
 
     async def run(self, steps: Iterable[PlannedStep], count: int) -> Result:
@@ -152,14 +151,14 @@ class _Run:
                     break
                 self._begin(Actor(world, planned))
             world.faults_ended.set()
-            wait_for_steps(world, self._running)
+            wait_for_steps(world, world.running_steps)
             check_ending(world)
 
     def _begin(self, actor: Actor) -> None:
         self._actors.append(actor)
-        self._running.append(actor)
+        self._world.running_steps.append(actor)
         threads.Thread(self._act, (actor,)).start_now()
-        if actor not in self._running and not actor.events:
+        if actor not in self._world.running_steps and not actor.events:
             self._actors.pop()  # The step has found no target, and has had no effect.
             return
         pause = _PAUSES_SECONDS[actor.planned.number % len(_PAUSES_SECONDS)]
@@ -171,7 +170,7 @@ class _Run:
         current_actor.set(actor)
         with self._reporting(), suppress(BlixardError, NotApplicableError):
             actor.kind.run(actor)
-        self._running.remove(actor)
+        self._world.running_steps.remove(actor)
         self._accepted += actor.is_accepted
 
     @contextmanager

@@ -85,6 +85,7 @@ class World(SimulatedCluster):
         """The step that restores the state. Meanwhile, the requests of other steps fail."""
         self.watchers: list[Callable[[], None]] = []
         """Called after each command, and after each change of a guest's state."""
+        self.running_steps: list[Any] = []
         self.exclusive: list[object] = []
         self.fault_keepers: list[object] = []
         self.faults_ended = asyncio.Event()

@@ -19,9 +19,11 @@ from blixard.model.unused_data import UnusedKind
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.pools.paths import DiskPaths
 from blixard.state.activities.traits import pending_clones
+from blixard.state.ha.host_failures import unstable_nodes
 from tests.support.clusters.stray_data import listed_trash
 from tests.support.simulation import threads
 from tests.system.lab.sequences.model import SHARED_POOL
+from tests.system.sim.cluster.checks.downtime import check_guests_return
 from tests.system.sim.cluster.checks.losses import disk_keys
 from tests.system.sim.cluster.checks.progress import Progress
 from tests.system.sim.cluster.checks.waiting import PATIENCE_SECONDS, eventually
@@ -66,6 +68,7 @@ def check_ending(world: World) -> None:
         world.trace("checking for:", rule)
         eventually(world, rule, partial(pending, world, client))
 
+    check_guests_return(world)
     check("an operation never ends", _operations)
     check("a VM never settles", _unsettled_vms)
     check("a VM cannot start", _stopped_vms)
@@ -108,7 +111,7 @@ def _intact_vms(world: World) -> list[VmRecord]:
 
 
 def _unsettled_vms(world: World, client: Client) -> Iterator[str]:
-    for node in world.state.cordons:
+    for node in sorted({*world.state.cordons, *unstable_nodes(world.state)}):
         client.uncordon_node(node)
     for vm in _intact_vms(world):
         record = world[vm.node].domains.records.get(vm.uuid)
