@@ -664,8 +664,8 @@ class Ha(msgspec.Struct, frozen=True, kw_only=True):
     cold_start_wait_seconds: Annotated[
         int,
         _meta(
-            "Time for which a failover that would lose data waits for the missing host after an "
-            "outage of the whole cluster. The leader's value applies, so use the same value on all "
+            "Time for which a failover that would lose data waits for the missing host after a "
+            "cold start of the cluster. The leader's value applies, so use the same value on all "
             "nodes.",
             unit="seconds",
             ge=0,

@@ -32,6 +32,7 @@ class Node(Value, frozen=True):
     `reason` explains why the node accepts no VMs. `silent_since_ms` is when the node became
     unreachable, or 0 if it is reachable. `faults` says why the node is unhealthy; an unhealthy
     node gets no VMs. `admitted_vms` names the VMs that the node's cordon does not apply to.
+    `unstable` means that the host keeps failing, so that VMs avoid it.
     """
 
     name: str = ""
@@ -50,6 +51,7 @@ class Node(Value, frozen=True):
     silent_since_ms: int = 0
     faults: tuple[str, ...] = ()
     admitted_vms: tuple[str, ...] = ()
+    unstable: bool = False
 
 
 class Token(Value, frozen=True):

@@ -55,10 +55,12 @@ def node_details(node: Node) -> str:
 
 
 def format_state(node: Node) -> str:
-    """Format a node's state. Add "silent" if the node is unreachable, or "unhealthy"."""
+    """Format a node's state. Add "silent" (unreachable), "unhealthy" or "unstable"."""
     if node.silent_since_ms:
         return f"{node.state.value}, silent"
-    return f"{node.state.value}, unhealthy" if node.faults else node.state.value
+    if node.faults:
+        return f"{node.state.value}, unhealthy"
+    return f"{node.state.value}, unstable" if node.unstable else node.state.value
 
 
 def _format_reasons(node: Node) -> str:

@@ -22,11 +22,13 @@ class OutageWait(Value, frozen=True):
     :param wait_ms: the leader's ``ha.cold_start_wait_seconds``.
     :param measurement: identifies the leader's measurement of the wait. Another leader, or another
         outage, has another measurement.
+    :param without_boot: the other hosts have not booted, so `wait_ms` does not apply.
     """
 
     since_ms: int
     wait_ms: int
     measurement: int
+    without_boot: bool | UnsetType = UNSET
 
 
 class HostFailure(Value, frozen=True):
@@ -197,6 +199,7 @@ class NoteOutageWait(Value, frozen=True, tag="note_outage_wait"):
     waited_ms: int
     wait_ms: int
     measurement: int
+    without_boot: bool | UnsetType = UNSET
 
 
 class EndFailoverWait(Value, frozen=True, tag="end_failover_wait"):

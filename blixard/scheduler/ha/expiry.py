@@ -83,7 +83,7 @@ def _overdue_leases(
     """Yield each lease that may need a BMC query or an expiry, with its node's silence.
 
     Nodes without armed VMs are skipped. A node gets a grace period after a clean host shutdown, or
-    after a cold start of the cluster. That period is subtracted from the silence.
+    after the cluster had no leader for a long time. That period is subtracted from the silence.
     """
     since_ms = watch.leader_since_ms
     if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:

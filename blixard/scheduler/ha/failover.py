@@ -31,7 +31,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.devices import assignments as device_assignments
 from blixard.state.ha import pool_reservation, requirements
 from blixard.state.ha.host_failures import unstable_nodes
-from blixard.state.liveness import unreachable_since
+from blixard.state.ha.leases import is_restarting
 from blixard.state.placement.capacity import free_capacity
 from blixard.state.pools import ceph_clients
 from blixard.state.pools.failover import fencing_blocker
@@ -177,17 +177,6 @@ def _pool_targets(state: ClusterState, vm: VmRecord) -> Iterator[StandbyRecord]:
 
 def _power(state: ClusterState, vm: VmRecord) -> Power:
     return Power.RUNNING if starts(state, vm) else Power.STOPPED
-
-
-def is_restarting(state: ClusterState, node: str) -> bool:
-    """Return whether the node's daemon has stopped, and may be back in a moment.
-
-    Such a node remains a target until it counts as unreachable, so that a restart disarms no VM of
-    another node. A failover to it waits until then.
-    """
-    lease = state.leases.get(node)
-    is_released = lease is not None and lease.state is LeaseState.RELEASED
-    return is_released and not unreachable_since(state, node)
 
 
 def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> str:

@@ -17,8 +17,14 @@ from blixard.state.cluster import ClusterState
 
 
 def is_after_outage(lease: LeaseRecord, watch: LeaseWatch) -> bool:
-    """Return whether the node has not returned since a cold start of the cluster."""
-    return lease.outage is not UNSET or lease.node in watch.missing_since_cold_start
+    """Return whether the node has not returned since an outage of the cluster."""
+    return lease.outage is not UNSET or watch.is_missing_since_outage(lease.node)
+
+
+def is_after_cold_start(lease: LeaseRecord, watch: LeaseWatch) -> bool:
+    """Return whether the node has not returned since an outage in which the other hosts booted."""
+    is_noted = lease.outage is not UNSET and not lease.outage.without_boot
+    return is_noted or lease.node in watch.missing_since_cold_start
 
 
 def extension_ms(lease: LeaseRecord) -> int:
@@ -30,17 +36,18 @@ def grace_ms(lease: LeaseRecord, watch: LeaseWatch, timings: HaTimings) -> int:
     """Return the time before the leader begins to fence the node. Safety does not need it."""
     if lease.wait_ended:
         return 0
-    after_outage = is_after_outage(lease, watch)
-    if lease.state is not LeaseState.SHUT_DOWN:
-        return timings.outage_grace_ms if after_outage else 0
-    if after_outage:
-        return min(timings.shutdown_grace_ms, timings.cold_start_wait_ms)
-    return timings.shutdown_grace_ms
+    after_cold_start = is_after_cold_start(lease, watch)
+    if lease.state is LeaseState.SHUT_DOWN:
+        limit_ms = timings.cold_start_wait_ms if after_cold_start else timings.shutdown_grace_ms
+        return min(timings.shutdown_grace_ms, limit_ms)
+    if after_cold_start:
+        return timings.cold_start_grace_ms
+    return timings.outage_grace_ms if is_after_outage(lease, watch) else 0
 
 
 def data_loss_wait_ms(lease: LeaseRecord, watch: LeaseWatch, timings: HaTimings) -> int:
     """Return the time before a failover may lose data, even if the node is fenced earlier."""
-    must_wait = is_after_outage(lease, watch) and not lease.wait_ended
+    must_wait = is_after_cold_start(lease, watch) and not lease.wait_ended
     return timings.cold_start_wait_ms if must_wait else 0
 
 
@@ -66,7 +73,9 @@ def plan_outage_notes(
         lease = state.leases[node]
         waited_ms = watch.silence_ms(node, lease.renewal)
         measurement = watch.now_ms - waited_ms
-        is_noted = lease.outage is not UNSET and lease.outage.measurement == measurement
+        without_boot = not is_after_cold_start(lease, watch) or UNSET
+        noted = lease.outage
+        is_noted = noted and (noted.measurement, noted.without_boot) == (measurement, without_boot)
         if waited_ms >= timings.new_leader_ms and is_after_outage(lease, watch) and not is_noted:
             notes.append(
                 NoteOutageWait(
@@ -75,6 +84,7 @@ def plan_outage_notes(
                     waited_ms=waited_ms,
                     wait_ms=timings.cold_start_wait_ms,
                     measurement=measurement,
+                    without_boot=without_boot,
                 )
             )
     return notes

@@ -26,11 +26,11 @@ from blixard.scheduler.ha.failover import (
     after_failover,
     choose_target,
     in_start_order,
-    is_restarting,
 )
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.leases import is_restarting
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.handover import busy_reason
 

@@ -21,8 +21,9 @@ class HaTimings(Value, frozen=True):
     :param new_leader_ms: the time for which a new leader expires no lease, so that the nodes can
         find the leader and renew.
     :param outage_ms: if the cluster has no leader for longer than this, that counts as an outage.
-    :param outage_grace_ms: the additional time before a lease expires after a cold start, because
-        hosts boot at different speeds.
+    :param outage_grace_ms: the additional time before a lease expires after an outage, because
+        links return at different times.
+    :param cold_start_grace_ms: the same time after a cold start, when the hosts boot too.
     :param shutdown_grace_ms: the additional time before the lease of a host expires, if the host
         has shut down cleanly.
     :param cold_start_wait_ms: how long after a cold start a failover that would lose data waits for
@@ -48,7 +49,8 @@ class HaTimings(Value, frozen=True):
     ask_bmc_ms: int = 20_000
     new_leader_ms: int = 10_000
     outage_ms: int = 20_000
-    outage_grace_ms: int = 120_000
+    outage_grace_ms: int = 55_000
+    cold_start_grace_ms: int = 120_000
     shutdown_grace_ms: int = 600_000
     cold_start_wait_ms: int = 600_000
     start_timeout_ms: int = 60_000
@@ -69,6 +71,7 @@ _SCALED = (
     "new_leader_ms",
     "outage_ms",
     "outage_grace_ms",
+    "cold_start_grace_ms",
     "shutdown_grace_ms",
     "fault_grace_ms",
     "next_node_ms",

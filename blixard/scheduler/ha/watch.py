@@ -6,7 +6,7 @@ can therefore use the measurements that it made as a follower. That saves time w
 was the previous leader.
 
 An outage is a long period in which this node knew no leader. It is a *cold start* if the
-surviving hosts have booted meanwhile.
+surviving hosts have booted meanwhile. The restart of a daemon earns a missing node no extra time.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from blixard.model.ha import LeaseState
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.host_failures import has_missed_cold_start
+from blixard.state.ha.leases import is_restarting
 
 _RENEWALS_AFTER_OUTAGE = 2
 """The number of renewals that prove that a node has returned after an outage.
@@ -42,6 +43,7 @@ class LeaseWatch(Value, frozen=True):
     :param quorum_ms: when this node last knew a leader; None if it has known none yet.
     :param leader_since_ms: since when this node has been the leader; None if it is not the leader.
     :param missing_since_cold_start: the nodes that have not returned since a cold start.
+    :param is_outage_unplanned: whether no restart of a daemon explains the latest outage.
     """
 
     now_ms: int = 0
@@ -49,6 +51,7 @@ class LeaseWatch(Value, frozen=True):
     quorum_ms: int | None = None
     leader_since_ms: int | None = None
     missing_since_cold_start: frozenset[str] = frozenset()
+    is_outage_unplanned: bool = False
 
     def silence_ms(self, node: str, renewal: int) -> int:
         """Return how long `renewal` has been the node's newest renewal; 0 if it was not seen."""
@@ -56,6 +59,12 @@ class LeaseWatch(Value, frozen=True):
         if sighting is None or sighting.renewal != renewal:
             return 0
         return self.now_ms - sighting.since_ms
+
+    def is_missing_since_outage(self, node: str) -> bool:
+        """Return whether the node has not returned since a cold start or an unplanned outage."""
+        sighting = self.sightings.get(node)
+        is_missing = sighting is not None and sighting.renewal < sighting.back_at
+        return (is_missing and self.is_outage_unplanned) or node in self.missing_since_cold_start
 
 
 def observe(
@@ -75,6 +84,9 @@ def observe(
     :param now_ms: the monotonic time, which the caller must read after reading `state`.
     """
     after_outage = watch.quorum_ms is None or now_ms - watch.quorum_ms > timings.outage_ms
+    is_unplanned = watch.is_outage_unplanned
+    if watch.quorum_ms is not None and watch.now_ms - watch.quorum_ms <= timings.outage_ms and after_outage:
+        is_unplanned = not any(is_restarting(state, voter.name) for voter in state.voters())
     sightings = {}
     for node, lease in state.leases.items():
         old = watch.sightings.get(node)
@@ -95,6 +107,7 @@ def observe(
         sightings=sightings,
         quorum_ms=now_ms if has_leader else watch.quorum_ms,
         leader_since_ms=leader_since_ms if is_leader else None,
+        is_outage_unplanned=is_unplanned,
         missing_since_cold_start=frozenset(
             node
             for node in state.armed_by_node

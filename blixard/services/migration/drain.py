@@ -39,7 +39,6 @@ from blixard.services.views import records as views
 from blixard.services.views.operations import operation_view
 from blixard.services.vm.volume_moves import evacuate
 from blixard.state.cluster import ClusterState
-from blixard.state.ha.host_failures import is_unstable
 from blixard.state.migration.drain import active_batch
 
 MEASURE_CONCURRENCY = 16
@@ -82,8 +81,9 @@ async def uncordon_node(ctx: CallContext, request: r.UncordonNodeRequest) -> r.N
 
     def decide(state: ClusterState) -> Decision:
         check_node(state, request.name)
-        is_avoided = request.name in state.cordons or is_unstable(state, request.name)
-        return Decision(body=c.UncordonNode(node=request.name) if is_avoided else None)
+        lease = state.leases.get(request.name)
+        has_effect = request.name in state.cordons or (lease and lease.failures)
+        return Decision(body=c.UncordonNode(node=request.name) if has_effect else None)
 
     return _node_reply(ctx, request.name, changed=await ctx.commit(decide) is not None)
 

@@ -35,6 +35,7 @@ from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
 from blixard.state.network.usage import working_networks_on
+from blixard.state.ha.host_failures import is_unstable
 from blixard.state.nodes.health import host_faults
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
@@ -398,6 +399,7 @@ def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> 
         load=node_capacity(state, record.name),
         silent_since_ms=unreachable_since(state, record.name),
         faults=tuple(fault.reason for fault in host_faults(state, record.name)),
+        unstable=is_unstable(state, record.name),
     )
 
 

@@ -77,7 +77,9 @@ def _require_possible_failover(state: ClusterState, vm: VmRecord) -> None:
             else:
                 advice = f". A failover is not possible now ({error.message}): wait, or discard"
         else:
-            return
+            if not unreachable_reason(state, vm.node):
+                return
+            advice = f": run {advise(command, Confirmation.HOST_IS_OFF)}, or discard"
     raise BlixardError(
         Code.FAILED_PRECONDITION,
         f"the blank replacement would overwrite the replica of VM {vm.name} on node {node}"

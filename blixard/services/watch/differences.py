@@ -11,6 +11,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.state.backup.coverage import all_schedules
 from blixard.state.backup.schedules import covered_vms
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import unstable_nodes
 from blixard.state.liveness import unreachable_since
 from blixard.state.pools.disks import access_blocker
 from blixard.state.scope import ScopedState
@@ -97,7 +98,7 @@ def _node_condition(state: ClusterState, node: str) -> tuple[object, ...]:
 
 
 def _nodes(state: ClusterState) -> tuple[object, ...]:
-    return state.nodes, state.cordons, state.health
+    return state.nodes, state.cordons, state.health, unstable_nodes(state)
 
 
 def _ha(state: ClusterState) -> tuple[object, ...]:

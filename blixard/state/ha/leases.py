@@ -25,6 +25,7 @@ from blixard.model.replicated.ha import (
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import host_failures
+from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
 from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 
@@ -34,6 +35,17 @@ RuleResult = tuple[ClusterState, str]
 def armed_vms(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the armed VMs of a node."""
     return [vm for vm in state.vms_on(node) if vm.is_armed]
+
+
+def is_restarting(state: ClusterState, node: str) -> bool:
+    """Return whether the node's daemon has stopped, and may be back in a moment.
+
+    Such a node remains a target until it counts as unreachable, so that a restart disarms no VM of
+    another node. A failover to it waits until then.
+    """
+    lease = state.leases.get(node)
+    is_released = lease is not None and lease.state is LeaseState.RELEASED
+    return is_released and not unreachable_since(state, node)
 
 
 def put(state: ClusterState, lease: LeaseRecord) -> ClusterState:

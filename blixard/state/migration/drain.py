@@ -274,7 +274,8 @@ def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> R
         and operation.source == body.node
     ):
         state = cancel_batch(state, operation)
-    if host_failures.is_unstable(state, body.node):
+    # Routine maintenance keeps the failures that the host shares with the other hosts.
+    if host_failures.is_unstable(state, body.node) or body.node not in state.cordons:
         state = host_failures.without_failures(state, [body.node])
     return cordons.lift_cordon(state, body.node), body.node
 

@@ -15,7 +15,7 @@ const STATES_BY_TONE = {
   info:
     "creating starting stopping migrating deleting draining joining catching_up preparing transferring switching " +
     "completing copying fetching verifying cancelling in_progress due purging",
-  warn: "paused unknown cordoned drained unprotected failing_over unverified late overdue missing",
+  warn: "paused unknown cordoned drained unprotected failing_over unverified late overdue missing unstable",
   danger: "failed unreachable unhealthy mismatch expired banned damaged refused",
 };
 const TONES = new Map(

@@ -73,11 +73,11 @@ def test_node_that_joins_again_is_not_missing_since_an_earlier_outage() -> None:
         watch = observe(
             watch, state, now_ms, has_leader=True, is_leader=True, timings=cluster.timings
         )
-        assert ("n1" in watch.missing_since_cold_start) == is_missing
+        assert watch.is_missing_since_outage("n1") == is_missing
 
 
 @pytest.mark.parametrize(
-    ("booted", "seconds"), [((), 50), (("n2",), 50), (("n3",), 50), (("n2", "n3"), 600)]
+    ("booted", "seconds"), [((), 105), (("n2",), 105), (("n3",), 105), (("n2", "n3"), 600)]
 )
 def test_only_the_boot_of_the_surviving_hosts_makes_a_cold_start(
     booted: tuple[str, ...], seconds: int
@@ -92,8 +92,24 @@ def test_only_the_boot_of_the_surviving_hosts_makes_a_cold_start(
     cluster.run(60, has_quorum=False)
     for node in booted:
         cluster.renew(node, boot="third")
+    cluster.run(31)
+    assert status(cluster).wait_seconds == cluster.seconds_until_failover() == seconds - 30
+
+
+@pytest.mark.parametrize("is_leader", [True, False])
+def test_long_restart_of_a_daemon_adds_no_wait(is_leader: bool) -> None:
+    cluster = HaCluster()
+    cluster.add_vm()
+    for node in cluster.names:
+        cluster.renew(node, boot="first")
+    cluster.run(20)
+    cluster.fail("n1")
+    cluster.commit(ha.ReleaseLease(), "n3" if is_leader else "n2")
+    cluster.run(60, has_quorum=False)
+    if is_leader:
+        cluster.watch = LeaseWatch()
     cluster.run(1)
-    assert cluster.seconds_until_failover() == seconds
+    assert cluster.seconds_until_failover() == 50
 
 
 def test_host_that_returns_keeps_its_vm_and_gets_a_new_wait() -> None:

@@ -18,6 +18,7 @@ from blixard.scheduler.migration.plan import choose_target
 from blixard.scheduler.placement.filters import placement_objections
 from blixard.scheduler.replication.failover_fit import is_poor_failover_target
 from blixard.state.ha.host_failures import unstable_nodes
+from blixard.state.migration.operations import cancel_cleanup
 from blixard.state.vm import crashes
 from tests.support.clusters.ha_model import HaCluster
 
@@ -68,14 +69,14 @@ def test_guest_is_restarted_elsewhere_after_two_failed_live_migrations() -> None
     cluster = booted()
     boot(cluster, times=2)
     for _ in range(2):
-        cluster.run(16)
+        cluster.run(21)  # The state's clock advances only with each renewal.
         operation = cluster.state.operations[cluster.vm().moving]
         failure = c.AdvanceOperation(
             id=operation.id, seen=operation.state, state=OperationState.FAILED
         )
         cluster.commit(failure, "n1")
-        cluster.commit(c.(id=operation.id), operation.target)
-    cluster.run(16)
+        cluster.state = cancel_cleanup(cluster.state, "web", operation.target)
+    cluster.run(21)
     assert migrations(cluster) == [MigrationWay.LIVE, MigrationWay.LIVE, MigrationWay.RESTART]
 
 
@@ -154,6 +155,17 @@ def test_unstable_host_is_avoided_until_its_quiet_period_ends() -> None:
     assert "node uncordon n2" in objection.reason
     cluster.run(1)
     assert targets() == {"n2"}
+
+
+def test_maintenance_keeps_the_failures_that_all_hosts_share() -> None:
+    cluster = booted()
+    for node in cluster.names * 2:
+        boot(cluster, node)
+    cluster.commit(c.CordonNode(node="n1"))
+    cluster.commit(c.UncordonNode(node="n1"))
+    assert failures(cluster) == [True, True]
+    cluster.commit(c.UncordonNode(node="n1"))
+    assert not failures(cluster)
 
 
 def test_unstable_host_is_still_the_last_failover_target() -> None:

@@ -34,7 +34,7 @@ export function hostActions(node) {
       onSelect: open(DrainDialog),
     },
     isActive && { label: "Cordon", icon: "cordon", needs: "NodeService/CordonNode", onSelect: open(CordonDialog) },
-    !isActive && {
+    (!isActive || node.unstable) && {
       label: "Uncordon",
       icon: "check",
       needs: "NodeService/UncordonNode",
@@ -96,9 +96,10 @@ function CordonDialog({ node, onClose }) {
 /** @param {HostDialogProps} props */
 export function UncordonDialog({ node, onClose }) {
   const effect = node.state === "draining" ? "The running drain ends." : "VMs that a drain shut down start again.";
+  const trust = node.unstable ? " The host's failures are forgotten." : "";
   return html`<${ChangeDialog} kind="host.uncordon" title=${`Uncordon ${node.name}`} confirm="Uncordon"
     method="NodeService/UncordonNode" request=${{ name: node.name }}
-    summary=${`${node.name} will accept VMs again. ${effect} No VM migrates back.`}
+    summary=${`${node.name} will accept VMs again. ${effect}${trust} No VM migrates back.`}
     success=${`Uncordoned ${node.name}`} onClose=${onClose} />`;
 }
 

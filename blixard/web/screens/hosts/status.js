@@ -17,7 +17,8 @@ export function useMembers() {
 /** @param {Schema<"Node">} node */
 export function hostState(node) {
   if (node.silent_since_ms) return "unreachable";
-  return node.faults.length > 0 ? "unhealthy" : node.state;
+  if (node.faults.length > 0) return "unhealthy";
+  return node.unstable && node.state === "active" ? "unstable" : node.state;
 }
 
 /** @param {{node: Schema<"Node">, member?: Schema<"Member">}} props */

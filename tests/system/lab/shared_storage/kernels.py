@@ -116,6 +116,7 @@ class KernelCluster:
         for vm in self.client.list_vms():
             self.client.delete_vm(vm.spec.name, force=True)
         wait(self.client.list_vms, "all VMs are deleted", lambda vms: not vms)
+        self.client.uncordon_node(VICTIM)  # Earlier failures must not make the host unstable.
         if self.client.members().leader != SURVIVOR:
             wait(lambda: self.client.transfer_leadership(SURVIVOR), "the survivor leads")
 

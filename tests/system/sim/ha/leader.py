@@ -25,7 +25,7 @@ from tests.system.sim.moves.cluster import VM
 
 _TICK_MS = TICK_SECONDS * 1000
 _NOW_MS = 1000 * _TICK_MS
-_TIMINGS = HaTimings(cold_start_wait_ms=0, outage_grace_ms=0)
+_TIMINGS = HaTimings(cold_start_wait_ms=0, outage_grace_ms=0, cold_start_grace_ms=0)
 """Without a wait after an outage, which is the worst case for safety."""
 
 

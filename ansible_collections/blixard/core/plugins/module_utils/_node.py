@@ -96,13 +96,15 @@ def _drain(client, params, check_mode, node):
 
 
 def _activate(client, params, check_mode, node):
-    name, out = params["name"], node["state"] != "active"
+    name, out = params["name"], node["state"] != "active" or bool(node.get("unstable"))
     text = "{0} {1} active".format(name, "is already" if not out else "would be" if check_mode else "is")
     if params["return_vms"] == "none":
         result = _result(node, "active", out, text)
         if out and not check_mode:
             result["node"] = client.call(UNCORDON, {"name": name})["node"]
         return result
+    if node.get("unstable") and not check_mode:  # An unstable host would refuse its VMs.
+        client.call(UNCORDON, {"name": name})
     # Uncordon and return the VMs in one call. Otherwise another playbook could migrate a VM home in between.
     request = {"name": name, "which": params["return_vms"], "uncordon": True}
     operation, changed, warnings, _notes = _start_operation(client, RETURN, request, params, check_mode)
@@ -183,6 +185,7 @@ def _result(node, state, changed, msg, operation=None, notes=(), reason=None, ad
     header = "node " + node["name"]
     moves = [step for step in _steps(operation) if step["way"] in MIGRATION_WAYS]
     before, after = ["state: " + node["state"]], ["state: " + (state if changed else node["state"])]
+    before += ["unstable: true"] if node.get("unstable") and state == "active" else []
     new_reason = "" if state == "active" else (changed and reason) or node["reason"]
     before += ["reason: " + node["reason"]] if node["reason"] else []
     after += ["reason: " + new_reason] if new_reason else []

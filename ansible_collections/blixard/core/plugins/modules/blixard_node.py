@@ -23,7 +23,7 @@ options:
   state:
     description:
       - V(active) accepts VMs. VMs that a drain shut down because they could not migrate are started
-        again.
+        again. A host that VMs avoid because it has kept failing is trusted again.
       - V(cordoned) accepts no new VMs and starts no stopped VMs. Running VMs keep running and can
         be restarted.
       - V(drained) cordons the node and migrates its guests to other nodes. Stopped VMs stay on the
@@ -148,6 +148,10 @@ node:
       description: Reason for the cordon or drain.
       type: str
       sample: new memory
+    unstable:
+      description: Whether the host keeps failing, so that VMs avoid it.
+      type: bool
+      version_added: 0.20.0
     version:
       description: Version of the node's daemon.
       type: str

@@ -147,6 +147,15 @@ def test_without_its_vms_it_is_uncordoned_alone(api, client):
     assert methods(api).count(UNCORDON) == 1
 
 
+def test_an_unstable_host_is_trusted_again(api, client):
+    api.script(NODES, reply({"nodes": [dict(node(), unstable=True)]}))
+    api.script(UNCORDON, reply({"node": node(), "changed": True}))
+    assert "unstable: true" in run(client, True)["diff"]["before"]
+    assert UNCORDON not in methods(api)
+    assert run(client)["changed"] is True
+    assert methods(api).count(UNCORDON) == 1
+
+
 def test_a_second_time_nothing_returns(api, client):
     api.script(RETURN, begun(None, changed=False))
     result = run(client, return_vms="all")
