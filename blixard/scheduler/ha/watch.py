@@ -85,7 +85,11 @@ def observe(
     """
     after_outage = watch.quorum_ms is None or now_ms - watch.quorum_ms > timings.outage_ms
     is_unplanned = watch.is_outage_unplanned
-    if watch.quorum_ms is not None and watch.now_ms - watch.quorum_ms <= timings.outage_ms and after_outage:
+    if (
+        watch.quorum_ms is not None
+        and watch.now_ms - watch.quorum_ms <= timings.outage_ms
+        and after_outage
+    ):
         is_unplanned = not any(is_restarting(state, voter.name) for voter in state.voters())
     sightings = {}
     for node, lease in state.leases.items():

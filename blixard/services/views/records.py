@@ -31,11 +31,11 @@ from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import replication_status
 from blixard.state.backup.coverage import backup_coverage
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import is_unstable
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
 from blixard.state.network.usage import working_networks_on
-from blixard.state.ha.host_failures import is_unstable
 from blixard.state.nodes.health import host_faults
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message

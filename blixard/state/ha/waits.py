@@ -26,7 +26,10 @@ def note_outage(state: ClusterState, command: c.Command, body: NoteOutageWait) -
     lease = leases.require_lease(state, body.node)
     leases.check_newest_renewal(lease, body.renewal)
     outage = OutageWait(
-        since_ms=command.at_ms - body.waited_ms, wait_ms=body.wait_ms, measurement=body.measurement, without_boot=body.without_boot
+        since_ms=command.at_ms - body.waited_ms,
+        wait_ms=body.wait_ms,
+        measurement=body.measurement,
+        without_boot=body.without_boot,
     )
     return leases.put(state, replace(lease, outage=outage)), body.node
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
 import pytest
 
@@ -78,11 +77,6 @@ async def failover_near_restart(cluster: SimulatedCluster, death_seconds: int) -
     await cluster.client.transfer_leadership("node3")
     await asyncio.sleep(15)
 
-    async def stop() -> None:
-        await asyncio.sleep(10)
-        await restarting.stop()
-        await asyncio.sleep(3)
-
     async def die() -> None:
         await asyncio.sleep(10 + death_seconds)
         assert all(cluster["node3"].context.state.vms[uuid].is_armed for uuid in guests.values())
@@ -94,12 +88,15 @@ async def failover_near_restart(cluster: SimulatedCluster, death_seconds: int) -
             await cluster.try_run(f"cluster transfer {restarting.name}")
             await asyncio.sleep(1)
 
-    stopping, death = asyncio.create_task(stop()), asyncio.create_task(die())
-    await stopping
-    start = asyncio.create_task(restarting.start())
-    await death
-    seconds, *_ = await asyncio.gather(seconds_until_running(cluster, guests.values()), lead())
-    return seconds
+    async with asyncio.TaskGroup() as tasks:
+        death = tasks.create_task(die())
+        await asyncio.sleep(10)
+        await restarting.stop()
+        await asyncio.sleep(3)
+        start = tasks.create_task(restarting.start())
+        await death
+        tasks.create_task(lead())
+        return await seconds_until_running(cluster, guests.values())
 
 
 @pytest.mark.parametrize("death_seconds", [-5, 2, 12])
@@ -112,8 +109,8 @@ async def test_restart_of_a_daemon_delays_no_failover(
 @pytest.mark.long
 @pytest.mark.parametrize("death_seconds", range(-10, 61))
 async def test_host_dies_at_each_second_around_a_restart(
-    new_cluster: SimulatedCluster, death_seconds: int, record_property: Callable[..., None]
+    new_cluster: SimulatedCluster, death_seconds: int
 ) -> None:
     seconds = await failover_near_restart(new_cluster, death_seconds)
-    record_property("seconds", seconds)
+    print(f"the guests ran after {seconds} s")
     assert seconds <= 75

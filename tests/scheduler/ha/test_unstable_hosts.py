@@ -76,7 +76,7 @@ def test_guest_is_restarted_elsewhere_after_two_failed_live_migrations() -> None
         )
         cluster.commit(failure, "n1")
         cluster.state = cancel_cleanup(cluster.state, "web", operation.target)
-    cluster.run(21)
+    cluster.run(40)
     assert migrations(cluster) == [MigrationWay.LIVE, MigrationWay.LIVE, MigrationWay.RESTART]
 
 

@@ -151,7 +151,7 @@ node:
     unstable:
       description: Whether the host keeps failing, so that VMs avoid it.
       type: bool
-      version_added: 0.20.0
+      version_added: "0.20.0"
     version:
       description: Version of the node's daemon.
       type: str
