@@ -49,6 +49,7 @@ def bmc_misbehaves(cluster: HaCluster, options: Options) -> str:
             bmc.fault = Fault.NONE
             cluster.repair()
             cluster.wait_old_disks(guests)
+            cluster.client.uncordon_node(VICTIM)  # The host must not become unstable.
         assert not bmc.power_commands
         # The power is cut only for a host that has no watchdog.
         _register(cluster, bmc, VICTIM, power_off=True)

@@ -12,6 +12,8 @@ from tests.system.sim.cluster.checks.downtime import limited_downtime
 from tests.system.sim.cluster.steps.outages import isolation
 
 _QUIET_WAIT_SECONDS = 100
+_OUTCOME, _FAULTS_MAX = "repeated fault", 2
+"""Each of these faults lasts minutes, so more of them would take most of a run's CPU time."""
 
 
 @step(0.04)
@@ -63,7 +65,7 @@ def _repeat(actor: Actor, fault: str, cycle: Callable[[SimulatedHost], None]) ->
     """Repeat a fault. If the other steps end in time, it is the only one, and is checked."""
     world = actor.world
     actor.vm(lambda vm: vm.is_armed)
-    require(not world.faulty)
+    require(not world.faulty and world.outcomes[_OUTCOME] < _FAULTS_MAX)
     with ExitStack() as stack:
         with listed_in(world.exclusive, actor):
             deadline = world.elapsed + _QUIET_WAIT_SECONDS * actor.chance(0.7)
@@ -72,6 +74,7 @@ def _repeat(actor: Actor, fault: str, cycle: Callable[[SimulatedHost], None]) ->
         require(not world.faulty)
         host = world[actor.vm(lambda vm: vm.is_armed).node]
         actor.did(f"{host.name} {fault}")
+        world.count(_OUTCOME)
         if len(world.running_steps) == 1:
             stack.enter_context(listed_in(world.exclusive, actor))
             stack.enter_context(limited_downtime(world))
