@@ -76,6 +76,7 @@ _STATE_RULES: tuple[_Rule, ...] = (
     nodes.unhealthy,
     nodes.unstable,
     links.down,
+    links.lossy,
     links.dropping_large_packets,
     nodes.low_disks,
     nodes.low_memory,

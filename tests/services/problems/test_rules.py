@@ -240,8 +240,8 @@ def lose_probes(mtu: int, **spec: Any) -> Step:
     return lose_from_n1
 
 
-def fail_link(lost_bytes: int) -> Step:
-    fault = LinkFault("n2", "10.0.1.2:7002", LinkRole.STANDBY, lost_bytes)
+def fail_link(lost_bytes: int, **loss: int) -> Step:
+    fault = LinkFault("n2", "10.0.1.2:7002", LinkRole.STANDBY, lost_bytes, **loss)
     return put("health", "n1", NodeHealth(link_faults=(fault,)))
 
 
@@ -316,6 +316,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [put("leases", "n1", LeaseRecord("n1")),
       put("leases", "n2", LeaseRecord("n2", failures=(HostFailure(0, 0, 0),) * 2))]),
     ("link_down", "node/n1", "between n1 and n2", [fail_link(0)]),
+    ("link_loses_packets", "node/n1", "error counters", [fail_link(0, loss_percent=30)]),
     ("link_drops_large_packets", "node/n1", "on that link to 9000", [fail_link(9000)]),
     ("node_not_ready", "node/n2", "journalctl", [observe("n2", not_ready_reason="starting")]),
     ("node_disk_low", "node/n2", "unused list --node n2",
