@@ -35,7 +35,11 @@ from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.host_monitor import HostMonitor
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
-from blixard.daemon.notifications import NotificationLoops, update_notification_gauges
+from blixard.daemon.notifications import (
+    NotificationLoops,
+    update_notification_gauges,
+    webhook_proxy,
+)
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
     update_balancing_gauges,
@@ -48,7 +52,7 @@ from blixard.daemon.telemetry.gauges import (
     update_state_gauges,
     update_token_gauges,
 )
-from blixard.daemon.telemetry.usage import update_usage_metrics
+from blixard.daemon.telemetry.usage import update_disk_space_metrics, update_usage_metrics
 from blixard.daemon.vm.deletion_gate import make_gate, start_upkeep
 from blixard.daemon.vm.live_sources import open_source
 from blixard.daemon.vm.loops import VmLoops
@@ -193,6 +197,7 @@ class NodeRuntime:
             backups=backups,
             usage=UsageRecorder(usage_ports, on_failure=on_failure),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
+            webhook_proxy=webhook_proxy(settings),
             host_observations=self._host_monitor.observations,
             report_age_ms=self._report_age_ms,
             power_progress=ProgressExchange(peers.call_peer),
@@ -519,6 +524,7 @@ class NodeRuntime:
         await update_host_gauges(metrics, node_ctx.images, node_ctx.cluster_ports.certificates)
         await update_ha_gauges(metrics, node.state, node_ctx.now_ms())
         await update_schedule_gauges(metrics, node.state, node_ctx.now_ms())
+        await update_disk_space_metrics(metrics.usage, node_ctx)
         await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
         metrics.state_checked_index.set(max((d.index for d in node.machine.digests), default=0))

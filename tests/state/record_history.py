@@ -76,7 +76,14 @@ from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmR
 from blixard.model.replicated.secret import ceph_key_of
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.state_check import CheckState
-from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
+from blixard.model.schedule import (
+    BackupScheduleSpec,
+    BeginRun,
+    DropSchedule,
+    EndRun,
+    PutSchedule,
+    Retention,
+)
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import (
     AdvanceReplicas,
@@ -650,7 +657,10 @@ async def schedules(node: InProcessNode) -> None:
             *[EndRun(schedule=name, uuid=uuid, number=1, message="no room")] * 2,
             BeginRun(schedule=name, uuid=uuid, number=2, expect_revision=1),
             EndRun(schedule=name, uuid=uuid, number=2, backup="20270131-020000-5f3a9c01"),
-            PutSchedule(spec=replace(spec, name=name, paused=True), expect_revision=1),
+            PutSchedule(
+                spec=replace(spec, name=name, paused=True, keep=Retention(yearly=2)),
+                expect_revision=1,
+            ),
         ):
             await node.propose(body)
     await node.propose(DropSchedule(name="dropped", expect_revision=2))
@@ -848,6 +858,10 @@ async def guest_identity(node: InProcessNode) -> None:
     await node.apply("on-link", image=node.vm("identity").image, **settings)
     nic = NicSpec("lan", static_addresses=("203.0.113.7/32",), gateways=("192.0.2.1",))
     await node.apply("on-link", nics=(nic,), update_mask=("nics", "network_config"))
+    await node.apply("on-link", allow_duplicate_addresses=True)
+    await node.wait("on-link", WaitCondition.DEFINED)
+    await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("on-link", "one"))
+    await node.until(lambda: node.vm("on-link").kept_snapshots[0].state == "ready")
 
 
 async def image_replicas(node: InProcessNode) -> None:

@@ -20,7 +20,15 @@ from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks, static_addresses
+from blixard.scheduler.vm import (
+    address_conflicts,
+    addresses,
+    ha_checks,
+    hardware,
+    nics,
+    spec_checks,
+    static_addresses,
+)
 from blixard.scheduler.vm.disks import (
     check_disc_tenants,
     check_image_available,
@@ -163,7 +171,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     warnings += layout_warnings
     if not desired.has_saved_spec:
         static_addresses.check_no_network_config(spec)
-        warnings += tuple(static_addresses.change_warnings(state, None, spec))
+        warnings += tuple(static_addresses.change_warnings(None, spec))
     if platform_number and layout and layout.platform:
         platform_number = layout.platform
     baseline = first_platform or state.platforms.get(platform_number or 0)
@@ -183,6 +191,14 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         home=_home_node(desired),
         tenant=UNSET,  # The node that proposes the command sets the tenant.
     )
+    if not desired.has_saved_spec:
+        address_conflicts.check_new_addresses(state, record, None)
+    elif draft.power is Power.RUNNING:
+        address_conflicts.check_start(state, record)
+    # A clone may leave this node, and a lack of room must not prevent a restore.
+    is_exempt = desired.allow_unprotected or desired.clone_of or desired.has_saved_spec
+    if spec.ha is HaMode.RESTART and not is_exempt:
+        ha_checks.check_protectable(state, record)
     body = c.CreateVm(
         vm=record,
         volumes=media.new_volumes,
@@ -210,6 +226,7 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
     if image is EMPTY_BASE and "graphics" not in desired.given:
         filled["graphics"] = Graphics.VNC  # Few installers use the serial console.
     spec = hardware.apply_preset(replace(desired.spec, **filled), desired.given)
+    spec = ha_checks.with_crash_restart(spec, desired.given)
     if "memory_mib" not in desired.given and not desired.clone_of and not desired.has_saved_spec:
         minimum = minimum_memory_mib(image)
         minimum = min(minimum, spec.max_memory_mib or minimum)

@@ -117,7 +117,7 @@ async def send_test_notification(
     )
     with recording_outcome(ctx, event.subject):
         try:
-            reason = await sending.send(target, test, node_ctx.secrets)
+            reason = await sending.send(target, test, node_ctx.secrets, node_ctx.webhook_proxy)
         except errors.DeliveryError as error:
             reason = str(error)
         if reason:

@@ -62,6 +62,7 @@ HARMLESS = {
     "nics.static_addresses nics.gateways "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
     "boot_order cpu_model hardware_revision devices video dhcp_identifier "
+    "allow_duplicate_addresses "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 cloud_init_seed "
@@ -82,15 +83,17 @@ HARMLESS = {
 """The options whose absence keeps a value, selects a safe default, or is rejected by the module."""
 SAFE_DEFAULTS = (
     "ignore_protection "
+    "delete_disks space "
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction discard_disks disk_only every exec_timeout fail_fast format full host_address "
     "host_is_off include "
+    "labels_from_backup new_identity "
     "include_inactive include_witness insecure keep_identity leader limit live moves "
     "lock_timeout quorum skip_if "
     "offline port power power_off prefer_apart prefer_together purge raise_platform regenerate "
     "replace retries return_vms running start state timeout transport unmovable verify version "
     "wait wait_for_move wait_timeout by_load detach min_severity smtp_port smtp_security type "
-    "allow_unencrypted accept findings scope plan_removal on_image_change "
+    "allow_unencrypted allow_unprotected accept findings scope plan_removal on_image_change "
     "end_wait release with_backups with_offsite inspect_host old_cluster_is_off"
 )
 """The names of the options whose default neither grants access nor destroys data."""
@@ -122,7 +125,8 @@ REFUSED = {
     "VM_RECOVER": "old_disk",
     "VM_RECREATE_DISK": "volume firmware_state",
     "VM_SNAPSHOT": "keep.prefix max_age",
-    "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels",
+    "VMS": "defaults.security_groups vms.security_groups defaults.purge_labels vms.purge_labels "
+    "purge_except",
 }
 
 
@@ -159,7 +163,11 @@ def test_every_optional_option_is_classified(module: str) -> None:
                     "state",
                     "force",
                     "data_lost",
+                    "allow_unprotected",
                     "on_image_change",
+                    "former_name",
+                    "former_tenant",
+                    "former_selector",
                 }
         paths = {path for path in paths if "." not in path}
     assert paths - set(WIDENING_OPTIONS.get(module, ())) == set(HARMLESS.get(module, "").split()), (
@@ -230,6 +238,7 @@ def test_no_deleting_state_accepts_a_missing_tenant(module: str) -> None:
     [
         ("VMS", {"purge": "yes", "defaults": {"tenant": None}}, "defaults.tenant"),
         ("VMS", {"purge": True, "defaults": None}, "defaults"),
+        ("VMS", {"purge": True, "purge_except": ""}, "purge_except"),
         ("VMS", {"vms": [{"state": " Absent", "tenant": ""}]}, "vms[0].tenant"),
         ("VMS", {"defaults": {"state": "absent"}, "vms": [{"state": ""}]}, "vms.state"),
         ("BACKUP", {"state": "restored", "replace": True, "new_name": ""}, "new_name"),

@@ -124,6 +124,8 @@ def test_a_vm_gets_a_static_address_labels_and_a_tenant(job: Job, task: Task) ->
     (nic,) = task("vm_info", name="web")["vms"][0]["spec"]["nics"]
     assert nic["static_addresses"] == ["192.0.2.22/24", "2001:db8::21/64"]
     assert set(nic["gateways"]) == {"192.0.2.1", "2001:db8::1"}
+    single = answers | {"vm_address": "198.51.100.7/32"}
+    assert "give its gateway too" in job("create_vm", **single, fails=True)
     assert "belongs to tenant default" in job(
         "create_vm", vm_name="web", vm_tenant="shop", fails=True
     )
@@ -207,10 +209,10 @@ def test_backup_and_restore_jobs_say_what_they_select(job: Job, task: Task) -> N
     assert "No VM has the labels tier=bd" in job("backup", backup_labels="tier=bd", fails=True)
     job("backup", backup_labels="tier=db,env=prod")
     copy = {"restore_vm": "db", "restore_new_name": "web", "restore_start": "no"}
-    job("restore", **copy, restore_drop_labels="tier, env")
+    job("restore", **copy, restore_labels_from_backup="yes", restore_drop_labels="tier, env")
     assert task("vm_info", name="web")["vms"][0]["spec"]["labels"] == {"os": "linux"}
     output = job("restore", "--check", **copy, restore_replace="yes")
-    assert "of db overwrites the disks and settings of VM web" in output
+    assert "of db overwrites the disks and hardware of VM web" in output
 
 
 @pytest.mark.long

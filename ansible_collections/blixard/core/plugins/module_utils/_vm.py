@@ -30,7 +30,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
     seconds,
     string_map,
 )
-from ansible_collections.blixard.core.plugins.module_utils._usage import with_vm_usage
+from ansible_collections.blixard.core.plugins.module_utils._usage import with_space, with_vm_usage
 from ansible_collections.blixard.core.plugins.module_utils._vm_fields import KINDS, SPEC_FIELDS
 from ansible_collections.blixard.core.plugins.module_utils._vm_suboptions import complete_suboptions
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
@@ -115,7 +115,7 @@ def _ensure_settings(client, params, check_mode):
     if "create" in reply["actions"] and params["ssh_keys"] and params["nics"] is None:
         warnings.append("SSH cannot reach {0} on the default network, user: choose nat or a bridge in nics".format(name))
     result = _result(name, dict(reply, warnings=[*reply.get("warnings", ()), *warnings]))
-    if params["new_name"] and not check_mode:
+    if params["new_name"] and not (check_mode and "rename" in reply["actions"]):
         params = dict(params, name=params["new_name"])
         result["diff"]["after_header"] = "vm " + params["name"]
     console_line = ""
@@ -156,7 +156,8 @@ def _require_started(client, params, check_mode):
     vm = find(client, params["name"]) or (params["new_name"] and find(client, params["new_name"]))
     if vm and vm["power"] != "stopped":
         return []
-    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(params["name"])
+    name = vm["spec"]["name"] if vm else params["name"]
+    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(name)
     if check_mode:
         return [message + ", unless an earlier task starts the VM"]
     raise ApiError("failed_precondition", message, field="wait_for")
@@ -281,7 +282,7 @@ def info(client, params):
     vms = [dict(vm, spec=dict(vm["spec"], user_data=None)) if vm.get("user_data_sha256") else vm for vm in vms]
     count = "1 VM" if len(vms) == 1 else "{0} VMs".format(len(vms))
     result = {"changed": False, "vms": vms, "without_backup_schedule": _without_backup_schedule(vms), "msg": count}
-    return with_vm_usage(client, result, params.get("usage"))
+    return with_vm_usage(client, with_space(client, result, "vms", params), params.get("usage"))
 
 
 def _without_backup_schedule(vms):
@@ -346,8 +347,7 @@ def _request(params, check_mode):
         "dry_run": check_mode,
         "force": params["force"],
     }
-    if params["data_lost"]:
-        request["data_lost"] = True
+    request.update({flag: True for flag in ("data_lost", "allow_unprotected") if params[flag]})
     if params.get("selector"):  # set by blixard_vms
         request["selector"] = params["selector"]
     if params["stop_timeout"] is not None:
@@ -545,7 +545,7 @@ _PAST_PARTICIPLES = {
     "delete": "deleted",
     "clone": "cloned",
     "rename": "renamed",
-    "move": "moved",
+    "move": "transferred",
 }
 
 
@@ -561,10 +561,11 @@ def _message(params, reply, result, check_mode, elapsed):
         absent = params["state"] == "absent"
         return "{0} is already {1}".format(name, "absent" if absent else "up to date")
     done = _summarize_actions(params["state"], reply)
+    done = done.replace("transferred", "transferred to tenant {0}".format(params["new_tenant"]))
     if check_mode:
         chosen = [candidate["node"] for candidate in result["nodes"] if candidate["verdict"] == "chosen"]
         return " on ".join(["{0} would be {1}".format(name, done), *chosen])
-    place = " on {0}".format(result["node"]) if result["node"] else ""
+    place = " on {0}".format(result["node"]) if result["node"] and "transferred" not in done else ""
     if not params["wait"]:
         return "{0} is being {1}{2}".format(name, done, place)
     text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, elapsed)

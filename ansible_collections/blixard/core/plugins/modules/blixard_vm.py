@@ -29,9 +29,8 @@ options:
       - V(running) is an alias of V(started).
       - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
         VM cannot be paused.
-      - V(restarted) shuts the guest down within O(stop_timeout), or immediately with O(force=true),
-        and starts it again. A stopped VM is started. This is the only state that is not idempotent,
-        so the task always reports a change.
+      - V(restarted) shuts the guest down and starts it again. A stopped VM is started. This is the
+        only state that is not idempotent, so the task always reports a change.
       - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
         shut down within O(stop_timeout), or immediately with O(force=true).
     type: str
@@ -268,10 +267,17 @@ options:
     type: bool
     default: false
     version_added: "0.17.0"
+  allow_unprotected:
+    description:
+      - Turn O(ha) on even if the VM cannot fail over, for lack of room or of a safe pool.
+    type: bool
+    default: false
+    version_added: "0.20.0"
   stop_timeout:
     description: >-
-      Seconds to wait for a graceful shutdown before the guest is powered off. The default is set by
-      the node.
+      Seconds after which a guest that has not shut down is powered off. Without this option, the
+      guest gets the time that its node sets. V(stopped) and V(restarted) then fail and leave the
+      guest running, and V(absent) powers it off.
     type: int
   wait:
     description:
@@ -321,9 +327,11 @@ options:
     version_added: "0.5.0"
   clone_of:
     description:
-      - Name of a VM to clone. If O(name) does not exist, it is created with the settings of the
+      - Name of a VM to clone. If O(name) does not exist, it is created with the hardware of the
         source VM, copies of its disks and a new identity. Other options override the source's
         settings, but cannot select another image or a smaller disk.
+      - The clone inherits no labels, placement groups, replicas, high availability or autostart
+        settings. It inherits the user data only from a source that has never been started.
       - A running source keeps running, and its disks are copied as of a single point in time. A
         stopped source cannot start until the copy is complete. Increase O(wait_timeout) for large
         disks.
@@ -702,6 +710,7 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
+
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure

@@ -35,7 +35,7 @@ def create(actor: Actor, *, needs_ha: bool = False, pool: str = "") -> None:
         on_crash=actor.pick(OnCrash),
         **({"ha": HaMode.RESTART} if has_ha else {}),
     )
-    actor.tenant(actor.pick(TENANTS)).create_vm(spec, power=Power.RUNNING)
+    actor.tenant(actor.pick(TENANTS)).create_vm(spec, power=Power.RUNNING, given=["on_crash"])
 
 
 @step(1, "CreateVm")
