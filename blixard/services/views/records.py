@@ -31,6 +31,7 @@ from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import replication_status
 from blixard.state.backup.coverage import backup_coverage
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.host_failures import is_unstable
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
@@ -398,6 +399,7 @@ def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> 
         load=node_capacity(state, record.name),
         silent_since_ms=unreachable_since(state, record.name),
         faults=tuple(fault.reason for fault in host_faults(state, record.name)),
+        unstable=is_unstable(state, record.name),
     )
 
 

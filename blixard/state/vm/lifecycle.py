@@ -342,7 +342,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
     if body.shutdown_overdue or vm.shutdown_overdue:
         reported = _with_overdue_shutdown(vm, reported, body.shutdown_overdue)
     reported = restarts.with_start_counted(vm, reported)
-    reported = crashes.with_crash_recorded(vm, reported, state.clock_ms)
+    record_end = crashes.with_fencing_recorded if body.fenced else crashes.with_crash_recorded
+    reported = record_end(vm, reported, state.clock_ms)
     if vm.failover_attempt and reported.state in {VmState.RUNNING, VmState.PAUSED, VmState.STOPPED}:
         reported = replace(reported, failover_attempt=UNSET)
     if command.level >= LOST_DISKS_LEVEL:
