@@ -24,12 +24,14 @@
     - name: Run the preflight checks
       ansible.builtin.include_role:
         name: blixard.core.rolling_migration
-        tasks_from: well.yml
+        tasks_from: check_cluster.yml
       when: not blixard_upgrades_jointly
 
     - name: Group the hosts by their turn
       ansible.builtin.group_by:
-        key: blixard_{{ 'together' if blixard_upgrades_jointly else 'leads' if blixard_leads else 'follows' }}
+        key: >-
+          blixard_{{ 'together' if blixard_upgrades_jointly
+                     else 'leads' if blixard_rolling_contact.leads else 'follows' }}
       changed_when: false
 
 # Some of the following groups are missing in each run, which would cause a warning.
@@ -80,7 +82,7 @@
       block:
         - name: Wait until the node has caught up with the cluster
           blixard.core.blixard_node_info:
-            name: "{{ blixard_survey.node if blixard_upgrades_jointly else blixard_work.node }}"
+            name: "{{ blixard_survey.node if blixard_upgrades_jointly else blixard_rolling_contact.node }}"
             include_witness: true
             wait: true
             wait_timeout: 600

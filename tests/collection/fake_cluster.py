@@ -62,7 +62,7 @@ class SmallCluster:
             "ClusterService/GetHaStatus": lambda _: {"nodes": []},
             "DeviceService/ListDevices": lambda _: {"devices": []},
             "VmService/ListVms": self._vms,
-            "OperationService/ListOperations": lambda _: {"operations": []},
+            "OperationService/ListOperations": self._list_operations,
             "OperationService/GetOperation": self._operation,
         }.items():
             api.script(method, self._handler_for(api, method, answer))
@@ -146,7 +146,8 @@ class SmallCluster:
         targets = dict.fromkeys(sorted(self.on(name)), others[0])
         if not request["dry_run"]:
             self.calls.append(("drain", name))
-            self._cordon(request)
+            if self.nodes[name]["state"] == "active":
+                self._cordon(request)
             self.nodes[name]["state"] = "drained"
         return self._plan("drain_node", request, targets, source=name)
 
@@ -155,6 +156,9 @@ class SmallCluster:
         home = {
             item: name for item, seen in self.vms.items() if seen["home"] == name != seen["node"]
         }
+        if request["which"] == "all":
+            drains = [item for item in self.operations if item["source"] == name]
+            home |= {step["name"]: name for drain in drains[-1:] for step in drain["steps"]}
         if not request["dry_run"]:
             self.calls.append(("return", name))
             self.nodes[name].update(state="active", reason="")
@@ -181,14 +185,17 @@ class SmallCluster:
                 {**step, "name": item, "target": to, "state": done} for item, to in targets.items()
             ],
             "seconds_left": 10 * len(targets) if request["dry_run"] else 0,
-            "created_at_ms": 0,
-            "since_ms": 10_000,
+            "created_at_ms": len(self.operations) + 1,
+            "since_ms": len(self.operations) + 10_001,
         }
         if not request["dry_run"]:
             self.operations.append(operation)
             for item, to in targets.items():
                 self.vms[item]["node"] = to
         return {"operation": operation, "changed": True, "warnings": []}
+
+    def _list_operations(self, request: dict[str, Any]) -> dict[str, Any]:
+        return {"operations": [] if request.get("running") else self.operations}
 
     def _operation(self, request: dict[str, Any]) -> dict[str, Any]:
         return {

@@ -46,7 +46,7 @@ def calls_without_environment(tasks: list[dict[str, Any]]) -> Iterator[str]:
     ],
 )
 def test_no_task_follows_the_endpoint_of_the_controller(role: str) -> None:
-    for file in (ROLES / role / "tasks").glob("*.yml"):
+    for file in (ROLES / role / "tasks").rglob("*.yml"):
         if file.stem not in COVERED_BY_AN_INCLUDE.get(role, ()):
             assert not list(calls_without_environment(yaml.safe_load(file.read_text()))), file
 
@@ -66,7 +66,7 @@ def conditions(node: object) -> Iterator[object]:
 def test_conditions_suit_ansible_before_2_19() -> None:
     """Those versions put a condition into an if statement, where an inline if needs parentheses."""
     invalid = []
-    for file in (*ROLES.glob("*/tasks/*.yml"), *ROLES.parent.glob("playbooks/*.yml")):
+    for file in (*ROLES.glob("*/tasks/**/*.yml"), *ROLES.parent.glob("playbooks/*.yml")):
         for condition in conditions(yaml.safe_load(file.read_text())):
             try:
                 jinja2.Environment(autoescape=True).parse(f"{{% if {condition} %}}{{% endif %}}")

@@ -354,6 +354,7 @@ async def test_controller_asks_again_before_its_own_reboot(
         ("sleep", f'[ "$1" != 60 ] || cat {delay}'),
         ("logger", f'echo "$@" >{log}'),
         ("ceph", f"[ ! -e {hosts.root}/degraded ] || exit 16"),
+        ("systemctl", "echo ceph-osd@1.service loaded active running"),
     ):
         (hosts.root / name).write_text(f"#!/bin/sh\n{script}\n")
         (hosts.root / name).chmod(0o755)
@@ -362,8 +363,7 @@ async def test_controller_asks_again_before_its_own_reboot(
         hosts.run,
         "--limit=node2",
         blixard_steering_host="node2",
-        blixard_checks_ceph=True,
-        blixard_ceph_daemons=["osd.1"],
+        blixard_wait_for_ceph=True,
         blixard_ceph_command=str(hosts.root / "ceph"),
         blixard_reboot_command=f"echo rebooted >{log}",
         blixard_host_environment={

@@ -5,13 +5,12 @@ tests/system/lab/rolling/test_ceph.py runs the playbook with a real Ceph cluster
 
 from __future__ import annotations
 
-import re
 import subprocess
 from pathlib import Path
 
 import pytest
-import yaml
 
+from ansible_collections.blixard.core.plugins.module_utils._rolling_host import parse_ceph_daemons
 from tests.collection.conftest import ROOT
 
 ROLE = ROOT / "ansible_collections/blixard/core/roles/rolling_migration"
@@ -19,13 +18,10 @@ FSID = "3f2a9c1e-77b0-4d5e-9a41-0c6f2b8d1e55"
 
 
 def test_units_of_packages_and_of_cephadm_are_recognized() -> None:
-    template = yaml.safe_load((ROLE / "vars/main.yml").read_text())["blixard_ceph_daemons"]
-    (pattern,) = re.findall(r"regex_findall\('(.*?)'\)", template)
     units = ["ceph-osd@3", "ceph-mgr@a", "ceph-volume@lvm-3", "ceph-mon@node-1"]
     units += [f"ceph-{FSID}@{name}" for name in ("osd.12", "crash.a", "mds.fs.a.xkcd")]
     listing = "\n".join(f"{unit}.service loaded active running Ceph" for unit in units)
-    daemons = [".".join(match) for match in re.findall(pattern, listing)]
-    assert daemons == ["osd.3", "mon.node-1", "osd.12", "mds.fs.a.xkcd"]
+    assert parse_ceph_daemons(listing) == ["osd.3", "mon.node-1", "osd.12", "mds.fs.a.xkcd"]
 
 
 @pytest.mark.parametrize(

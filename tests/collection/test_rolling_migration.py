@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer
-from tests.collection.conftest import Begin, Play
+from tests.collection.conftest import Begin
 from tests.collection.fake_cluster import SmallCluster
 from tests.collection.hosts import Hosts
 from tests.support.programs.stand_in_guest import stand_in_guest
@@ -50,7 +50,7 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
         *(("drain", "node2"), ("return", "node2")),
         *(("drain", "node1"), ("return", "node1")),
     ]
-    assert cluster.on("node1") == {"web1"}
+    assert (cluster.on("node1"), cluster.on("node2")) == ({"web1"}, {"db1"})
     outcomes = {item["host"]: item for item in json.loads(report.read_text())}
     assert {name: item["result"] for name, item in outcomes.items()} == {
         "node1": "done",
@@ -58,11 +58,12 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
         "node3": "nothing to do",
     }
     assert [step["name"] for step in outcomes["node1"]["return"]["steps"]] == ["web1"]
-    assert re.search(r"node1 +done +- +2 in 10 s .* a new kernel", done)
+    assert re.search(r"node1 +done +- +1 in 10 s .* a new kernel", done)
 
-    code, again = hosts.run()
+    code, again = hosts.run(blixard_report=str(report))
     assert code == 0, again
     assert again.count("changed=0 failed=0") == len(NAMES)
+    assert {item["host"]: item for item in json.loads(report.read_text())} == outcomes
 
 
 @pytest.mark.long
@@ -111,7 +112,7 @@ def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
     del cluster.unmovable["db1"]
 
     # Ansible now runs on node1, so node1 comes last and the next run returns it to service.
-    code, done = hosts.run(blixard_steering_host="node1", blixard_last_words_seconds=0)
+    code, done = hosts.run(blixard_steering_host="node1", blixard_deferred_reboot_seconds=0)
     assert code == 0, done
     assert re.search(r"node2 +done", done) and re.search(r"node1 +reboots", done)
     assert cluster.nodes["node1"]["state"] == "drained"
@@ -251,14 +252,16 @@ def test_a_reason_that_outlasts_the_reboot_stops_the_run(hosts: Hosts) -> None:
 
 
 @pytest.mark.long
-def test_an_old_kernel_after_the_reboot_fails_unless_it_is_accepted(play: Play) -> None:
-    role = {"name": "blixard.core.rolling_migration", "tasks_from": "why_again.yml"}
-    # An extra variable takes precedence over the result of the detection on this machine.
-    variables = {
-        "blixard_reasons": {"stdout_lines": ["kernel 6.2 is installed, but 6.1 is running"]},
-        "blixard_accept": "{{ 'kernel/6.2' if inventory_hostname == 'node2' else [] }}",
-    }
-    arguments = ("-i", "node1,node2", "-c", "local", "-e", json.dumps(variables))
-    output = play([{"ansible.builtin.import_role": role}], *arguments).stdout
-    assert "-e blixard_accept=kernel/6.2" in output, output
-    assert re.search(r"node1 .*failed=1", output) and re.search(r"node2 .*failed=0", output), output
+def test_an_operators_cordon_during_the_run_stands(cluster: SmallCluster, hosts: Hosts) -> None:
+    def cordon_node2_during_the_first_turn() -> list[dict[str, str]]:
+        if hosts.reboots == ["node1"]:
+            cluster.nodes["node2"].update(state="cordoned", reason="bad DIMM")
+        return []
+
+    cluster.problems = cordon_node2_during_the_first_turn
+    cluster.put("db1", "node2", home="node2")
+    hosts.need_reboot(["node1", "node2"])
+    code, done = hosts.run()
+    assert (code, hosts.reboots) == (0, ["node1", "node2"]), done
+    assert (cluster.nodes["node2"]["reason"], cluster.on("node2")) == ("bad DIMM", set())
+    assert "Still open: node2: an operator's cordon stands (bad DIMM)" in done

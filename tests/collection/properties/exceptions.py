@@ -17,6 +17,7 @@ MODULES_NOT_RUN = {
     "needs a libvirt domain that Blixard does not manage": "vm_adopt",
     "the cluster adds and evicts replicas by itself": "image_replica",
     "only reads, and runs programs of the host": "support",
+    "is internal to the role rolling_migration": "rolling_step",
 }
 
 NOT_VARIED = {
@@ -24,7 +25,8 @@ NOT_VARIED = {
     "is covered by the actions and the deletions": "*.state vm.clone_of vm.new_name",
     "says how a task works, and is not stored": "*.wait *.wait_* *.force *.data_lost *.purge_* "
     "*.on_image_change offsite_copy.allow_unencrypted "
-    "vm.stop_timeout vm.from_snapshot token.regenerate token.dest backup_schedule.node",
+    "vm.stop_timeout vm.from_snapshot token.regenerate token.dest backup_schedule.node "
+    "node.keep_other_cordon",
     "starts an operation whose result depends on the hosts": "cluster.raise_platform "
     "cluster.balance cluster.by_load cluster.moves",
     "describes the content, which cannot change": "image.*path image.url* image.checksum "

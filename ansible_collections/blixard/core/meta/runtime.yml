@@ -48,6 +48,7 @@ action_groups:
     - blixard_quota_info
     - blixard_recovery_point_info
     - blixard_restore_pause
+    - blixard_rolling_step
     - blixard_security_group
     - blixard_security_group_info
     - blixard_support

@@ -29,7 +29,28 @@ def ensure(client, params, check_mode):
     :raises ApiError: with the result so far in `partial` once an operation has started.
     """
     run = {"active": _activate, "cordoned": _cordon, "drained": _drain}[params["state"]]
-    return run(client, params, check_mode, _get_node(client, params["name"]))
+    node = _get_node(client, params["name"])
+    try:
+        _check_cordon(params, node)
+        return run(client, params, check_mode, node)
+    except _OtherCordon as kept:
+        message = "{0} stays cordoned: {1}".format(kept.node["name"], kept.node["reason"] or "no reason was given")
+        return _result(kept.node, kept.node["state"], False, message)
+
+
+class _OtherCordon(Exception):
+    """The node has a cordon that the task must keep."""
+
+    def __init__(self, node: dict) -> None:
+        super().__init__(node["reason"])
+        self.node = node
+
+
+def _check_cordon(params: dict, node: dict) -> None:
+    # A drain keeps an existing cordon in any case.
+    is_other = params["state"] != "drained" and node["state"] != "active" and node["reason"] != (params["reason"] or "")
+    if is_other and params.get("keep_other_cordon"):
+        raise _OtherCordon(node)
 
 
 def _get_node(client, name):
@@ -140,6 +161,7 @@ def _start_operation(client, method, request, params, check_mode):
             if _is_same_operation(other, method, name):
                 return other, False, other["notes"], []
             wait_for(client, other, end)
+            _check_cordon(params, _get_node(client, name))
             continue
         try:
             reply = client.call(method, request)

@@ -34,6 +34,12 @@ options:
   reason:
     description: Human-readable reason for the cordon or drain. If omitted, the current reason is kept.
     type: str
+  keep_other_cordon:
+    description:
+      - With O(state=active) or O(state=cordoned), change nothing if the node is cordoned with a reason other than O(reason).
+      - A playbook can thus lift its own cordon, and keep one that an operator has set in the meantime.
+    type: bool
+    default: false
   admitted_vms:
     description:
       - With O(state=cordoned), the names of the VMs that may be placed and started on the node despite the cordon,

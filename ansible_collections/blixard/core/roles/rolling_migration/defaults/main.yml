@@ -37,6 +37,7 @@ blixard_soak_time: 0
 blixard_baseline_directory: /var/lib
 blixard_doctor_command: [blixard, doctor, --no-probe, --output, json]
 blixard_guests_command: [virsh, --connect, qemu:///system, list, --uuid, --name]
-blixard_return: pinned
+blixard_return: all
 blixard_return_timeout: 0
 blixard_report: ""
+blixard_report_hours: 12

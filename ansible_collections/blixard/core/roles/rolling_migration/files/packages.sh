@@ -3,10 +3,13 @@
 #
 #   packages.sh ACTION BOOT_DIRECTORY ACCEPTED...
 #
-#   simulate    prints apt's plan, with a line "Conf PACKAGE" for each package that is not fully installed
-#   preview     the same with current package lists, which are fetched into a temporary directory
-#   upgrade     completes an interrupted upgrade, and upgrades all packages
-#   bootable    fails if a reboot is unsafe
+#   simulate     prints apt's plan, with a line "Conf PACKAGE" for each package that is not fully installed, and a
+#                line "Waiting hold|phased|kept PACKAGE OLD NEW" for each update that apt does not install
+#   plan         the same after updating the package lists, and fails if /boot lacks space for the plan
+#   preview      the same as plan, with package lists in a temporary directory
+#   lock-holder  prints the process that holds dpkg's lock, if any
+#   upgrade      completes an interrupted upgrade, and upgrades all packages
+#   bootable     fails if a reboot is unsafe
 #
 # ACCEPTED are the entries of blixard_accept.
 set -u
@@ -62,15 +65,44 @@ apt_upgrade() {
     apt-get "$@" --quiet --fix-broken --no-remove --with-new-pkgs upgrade
 }
 
+# apt lists these updates in indented lines below a heading.
+waiting_updates() {
+    held=" $(apt-mark showhold | xargs) "
+    awk '/^[^ ]/ {listed = /kept back:$|due to phasing:$/; next} listed' "$work/plan" | xargs -r -n 1 | while read -r package; do
+        apt-cache "$@" policy "$package" >"$work/policy"
+        cause=kept
+        if grep -q '(phased [0-9]*%)' "$work/policy"; then cause=phased; fi
+        case $held in *" $package "*) cause=hold ;; esac
+        echo "Waiting $cause $package $(sed -nE 's/^  (Installed|Candidate): //p' "$work/policy" | xargs)"
+    done
+}
+
 simulate() {
     apt_upgrade --simulate "$@" >"$work/plan" || fail "$(tail -n 15 "$work/plan")"
+    unfinished_packages | sed 's/^/Conf /' >>"$work/plan"
     cat "$work/plan"
-    unfinished_packages | sed 's/^/Conf /'
+    waiting_updates "$@"
+}
+
+# Debian's daily job holds the lock of the lists for a while, and apt does not wait for that lock.
+update_lists() {
+    deadline=$(($(date +%s) + 300))
+    until apt-get "$@" -qq --error-on=any update >"$work/update" 2>&1; do
+        if ! grep -q '^E: Could not get lock' "$work/update" || [ "$(date +%s)" -ge "$deadline" ]; then
+            fail "the package lists cannot be updated: $(cat "$work/update")"
+        fi
+        sleep 2
+    done
+}
+
+# Any package can have the initramfs rebuilt, which writes a complete second image before it replaces the first.
+plan() {
+    update_lists "$@"
+    simulate "$@"
+    grep -qE '^(Inst|Conf) ' "$work/plan" || return 0
     kernels=$(grep -cE '^Inst linux-image-[0-9]' "$work/plan")
-    if [ "$kernels" -gt 0 ]; then
-        each=$(($(largest_mib "$boot"/vmlinuz-*) + $(largest_mib "$boot"/initrd.img-*)))
-        require_space $((kernels * each * 11 / 10)) "the new kernel"
-    fi
+    initramfs=$(largest_mib "$boot"/initrd.img-*)
+    require_space $(((kernels * ($(largest_mib "$boot"/vmlinuz-*) + initramfs) + initramfs) * 11 / 10)) "the upgrade"
 }
 
 preview() {
@@ -90,11 +122,17 @@ Dir::Cache::pkgcache "";
 Dir::Cache::srcpkgcache "";
 Dir::Log::Planner "";
 END
-    apt-get -c "$work/apt.conf" -qq --error-on=any update || fail "the package lists cannot be updated"
-    simulate -c "$work/apt.conf"
+    plan -c "$work/apt.conf"
 }
 
-upgrade() {
+lock_holder() {
+    database=
+    eval "$(apt-config shell database Dir::State::status/f)"
+    lslocks --noheadings --raw --output COMMAND,PID,PATH 2>/dev/null |
+        awk -v lock="$(dirname "$database")/lock-frontend" '$3 == lock {print $1 " (" $2 ")"; exit}'
+}
+
+install_updates() {
     # apt refuses to run after an interruption. A failure is left to apt, which may have a corrected version.
     dpkg --force-confdef --force-confold --configure --pending >/dev/null 2>&1 </dev/null
     apt_upgrade --yes -o DPkg::Lock::Timeout=300 \
@@ -104,6 +142,12 @@ upgrade() {
     grep -m 1 -B 12 -A 1 '^dpkg: error' "$work/log" >&2 || tail -n 12 "$work/log" >&2
     unfinished=$(unfinished_packages | xargs)
     fail "${unfinished:+These packages are not fully installed: $unfinished. If the update is bad, withdraw it (docs/guides/rolling-upgrades.md). }See /var/log/apt/term.log"
+}
+
+# An update can make further updates installable, for example an update of apt or of a package source.
+upgrade() {
+    install_updates
+    if apt_upgrade --simulate 2>/dev/null | grep -q '^Inst '; then install_updates; fi
 }
 
 check_initramfs() {
@@ -130,9 +174,11 @@ bootable() {
 
 case $action in
 simulate) simulate ;;
+plan) plan ;;
 preview) preview ;;
+lock-holder) lock_holder ;;
 upgrade) upgrade ;;
 bootable) bootable ;;
-*) fail "expected simulate, preview, upgrade or bootable" ;;
+*) fail "expected simulate, plan, preview, lock-holder, upgrade or bootable" ;;
 esac
 exit "$status"

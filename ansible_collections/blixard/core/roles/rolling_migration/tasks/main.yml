@@ -1,41 +1,50 @@
 ---
-- name: Query the hosts
-  ansible.builtin.include_tasks: ask.yml
+# The module blixard_rolling_step makes all decisions: see plugins/module_utils/_rolling_steps.py.
+- name: Contact the hosts
+  ansible.builtin.import_tasks: contact_hosts.yml
 
 # The lock precedes the inspection, in which another run's host would look like an interrupted one.
-- name: Exclude other runs
-  ansible.builtin.include_tasks: lock.yml
-  when: blixard_answering | length > 0 and not ansible_check_mode
+# A named owner's lock keeps its reason and its time to live.
+- name: Acquire the maintenance lock
+  blixard.core.blixard_maintenance_lock:
+    owner: "{{ blixard_lock_owner or omit }}"
+    reason: "{{ omit if blixard_lock_owner else 'rolling migration' }}"
+    ttl: "{{ omit if blixard_lock_owner else blixard_lock_ttl }}"
+    lock_timeout: "{{ blixard_lock_timeout }}"
+    wait_timeout: "{{ blixard_health_timeout }}"
+  environment: "{{ blixard_host_environment }}"
+  delegate_to: "{{ blixard_rolling_survey.responsive_host or inventory_hostname }}"
+  run_once: true
+  register: blixard_run_lock
+  changed_when: false
+  when: blixard_rolling_survey.responsive_host is truthy and not ansible_check_mode
 
-- name: Look for commands that are still running
-  ansible.builtin.import_tasks: unfinished.yml
+- name: Contact the hosts again after waiting for another run
+  ansible.builtin.include_tasks: contact_hosts.yml
+  when: blixard_run_lock.waited | default(false)
 
-- name: Inspect the hosts
-  ansible.builtin.include_tasks: look.yml
+- name: Detect with the custom tasks whether the host needs a reboot
+  ansible.builtin.include_tasks: steps/detect_with_hook.yml
+  when:
+    - blixard_reboot_check_tasks is truthy and blixard_reboot_check_tasks | realpath is file
+    - inventory_hostname in blixard_rolling_survey.responsive_hosts
 
-- name: Run the preflight checks before any host is changed
-  ansible.builtin.include_tasks: preflight.yml
+- name: Inspect the host
+  blixard.core.blixard_rolling_step:
+    phase: inspect
+  environment: "{{ blixard_host_environment }}"
 
-# Every host iterates over all batches, so that all hosts follow the same order.
-- name: Upgrade and reboot the hosts in sequence
-  ansible.builtin.include_tasks: turn.yml
-  loop: "{{ [] if ansible_check_mode else blixard_turns }}"
-  loop_control:
-    loop_var: blixard_turn
-    label: "{{ blixard_turn | join(', ') }}"
+- name: Plan the run
+  blixard.core.blixard_rolling_step:
+    phase: plan
+    lock: "{{ blixard_run_lock }}"
+  environment: "{{ blixard_host_environment }}"
+  run_once: true
+  register: blixard_run_plan
 
-- name: Check the hosts that the run has changed
-  ansible.builtin.include_tasks: conclude.yml
-  when: blixard_done and not blixard_reboots or inventory_hostname in blixard_known_faults
+- name: Refuse to start
+  ansible.builtin.include_tasks: refuse.yml
+  when: blixard_run_plan.obstacles | length > 0
 
-- name: Admit other runs, unless a host has yet to reboot
-  ansible.builtin.include_tasks: unlock.yml
-  when: ansible_play_hosts | map('extract', hostvars, 'blixard_reboots') | select | length == 0
-
-- name: Show the plan
-  ansible.builtin.include_tasks: forecast.yml
-  when: ansible_check_mode
-
-- name: Show the result
-  ansible.builtin.include_tasks: report.yml
-  when: not ansible_check_mode
+- name: Upgrade the hosts, or show the plan
+  ansible.builtin.include_tasks: "{{ 'show_plan.yml' if ansible_check_mode else 'run.yml' }}"

@@ -1,30 +1,45 @@
 ---
-- name: Record the host's result
-  ansible.builtin.set_fact:
-    blixard_outcome: "{{ blixard_became }}"
-
-- name: Show the result
-  ansible.builtin.debug:
-    msg: "{{ (blixard_outcomes | blixard.core.rolling_table).splitlines() }}"
+- name: Combine the records of the hosts
+  blixard.core.blixard_rolling_step:
+    phase: report
+  environment: "{{ blixard_host_environment }}"
   run_once: true
+  register: blixard_run_report
 
-- name: Warn of commands that may still be running
-  ansible.builtin.debug:
-    msg: "{{ blixard_busy_notes }}"
-  run_once: true
-  when: blixard_busy_hosts | length > 0
+- name: Keep the maintenance lock, because a command may still be running
+  ansible.builtin.include_tasks: keep_lock.yml
+  when: blixard_run_report.busy_nodes | length > 0
+
+- name: Admit other runs
+  ansible.builtin.include_tasks: release_lock.yml
+  vars:
+    blixard_releasing_host: "{{ blixard_run_report.responsive_host }}"
+  when: blixard_run_report.releases_lock
 
 - name: Save the report as an artifact
   ansible.builtin.set_stats:
     data:
-      blixard_rolling: "{{ blixard_outcomes }}"
+      blixard_rolling: "{{ blixard_run_report.outcomes }}"
     per_host: false
   run_once: true
 
+- name: Show the result
+  ansible.builtin.debug:
+    msg: "{{ blixard_run_report.lines }}"
+  run_once: true
+
 - name: Write the report to a file on the controller
-  ansible.builtin.include_tasks: report_file.yml
+  ansible.builtin.copy:
+    content: "{{ blixard_run_report.outcomes | to_nice_json }}\n"
+    dest: "{{ blixard_report | realpath }}"
+    mode: "0644"
+  delegate_to: localhost
+  become: false
+  run_once: true
+  changed_when: false
   when: blixard_report | length > 0
 
-- name: Fail if the host has failed
-  ansible.builtin.include_tasks: failure.yml
-  when: blixard_failure | length > 0 or blixard_work.unapproved
+- name: Fail if the host has failed, or is not fully patched
+  ansible.builtin.fail:
+    msg: "{{ blixard_run_report.failures[inventory_hostname] }}"
+  when: inventory_hostname in blixard_run_report.failures

@@ -1,7 +1,12 @@
 ---
-- name: Process the batch unless an earlier host has failed
-  ansible.builtin.include_tasks: host.yml
-  when:
-    - inventory_hostname in blixard_turn
-    - ansible_play_hosts | length == ansible_play_hosts_all | length
-    - ansible_play_hosts | map('extract', hostvars, 'blixard_failure') | select | length == 0
+- name: Begin the host's turn
+  blixard.core.blixard_rolling_step:
+    phase: turn
+    batch: "{{ blixard_batch }}"
+  environment: "{{ blixard_host_environment }}"
+  register: blixard_step
+  when: inventory_hostname in blixard_batch
+
+- name: Perform the host's steps
+  ansible.builtin.include_tasks: perform_steps.yml
+  when: blixard_step.name | default('') is truthy

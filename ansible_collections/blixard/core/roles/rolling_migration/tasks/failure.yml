@@ -1,4 +1,0 @@
----
-- name: Fail
-  ansible.builtin.fail:
-    msg: "{{ blixard_outcome.message }}"

@@ -1,0 +1,4 @@
+---
+- name: Give late faults of the first host time to appear
+  ansible.builtin.pause:
+    seconds: "{{ blixard_soak_time }}"
