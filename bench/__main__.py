@@ -59,6 +59,7 @@ BENCHMARKS: Mapping[str, str] = {
     "rbd": "bench.data_protection.rbd",
     "regions": "bench.images.regions",
     "relay": "bench.transport.relay",
+    "rolling": "bench.ansible.rolling",
     "site": "bench.site.suite",
     "start": "bench.images.time_to_boot",
     "stress": "bench.services.stress",

@@ -375,7 +375,8 @@ awx_surveys:
       default: "yes"
       choices: ["yes", "no"]
     - *unmovable
-    - *return
+    - <<: *return
+      default: all
 
   verify:
     - variable: blixard_verify_allow_emulation

@@ -6,7 +6,7 @@ import asyncio
 import random
 import sys
 import threading
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -63,24 +63,25 @@ def is_ready(member: Member, role: MemberRole) -> bool:
 class Cluster:
     """The daemons of all hosts. They share this process, because fake guests cannot leave it."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, names: Sequence[str] = NAMES) -> None:
         self.root = root
-        self.endpoints = {name: f"unix://{root}/{name}/api.sock" for name in NAMES}
+        self.endpoints = {name: f"unix://{root}/{name}/api.sock" for name in names}
         self.booting = asyncio.Event()
         self.may_boot = asyncio.Event()
         self._settings: dict[str, s.Settings] = {}
         self._daemons: dict[str, Daemon] = {}
 
     async def start(self, role: MemberRole, *, witness: str = "") -> None:
-        """Start the daemons. All nodes except the first join with `role`."""
-        first, *others = NAMES
+        """Start the daemons. The second and third node join with `role`, and others as agents."""
+        first, *others = self.endpoints
+        roles = {name: role if name in NAMES else MemberRole.AGENT for name in self.endpoints}
         self._settings[first] = settings(self.root, first)
         founder = SeedNode(self.root, settings=self._settings[first])
         await founder.start()
         self._daemons[first] = founder.daemon
         for name in others:
             token = self.root / f"{name}.token"
-            token.write_text(await founder.token(role=role))
+            token.write_text(await founder.token(role=roles[name]))
             token.chmod(0o600)
             joining = {"join": (founder.address(),), "join_token_file": str(token)}
             own = settings(self.root, name, **joining)
@@ -88,7 +89,7 @@ class Cluster:
             self._daemons[name] = Daemon(self._settings[name])
             await self._daemons[name].start()
         async with AsyncClient(self.endpoints[first]) as client, asyncio.timeout(TIMEOUT_S):
-            while not all(is_ready(member, role) for member in (await client.members()).members):
+            while not all(is_ready(m, roles[m.name]) for m in (await client.members()).members):
                 await asyncio.sleep(0.1)  # member states can only be polled
 
     async def boot(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

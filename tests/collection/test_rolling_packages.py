@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import fcntl
 import os
 import platform
 import re
@@ -11,7 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.collection.conftest import ROOT, Play
+from ansible_collections.blixard.core.plugins.module_utils._rolling_host import (
+    Output,
+    PackagePlan,
+    parse_package_plan,
+)
+from tests.collection.conftest import ROOT
 from tests.support.programs.debian_package import build_package, index_entry
 
 SCRIPT = ROOT / "ansible_collections/blixard/core/roles/rolling_migration/files/packages.sh"
@@ -88,10 +93,12 @@ def test_the_preview_has_current_lists_and_changes_nothing(host: Host) -> None:
     assert host.files() == before
 
 
-def test_the_preview_fails_without_current_lists(host: Host) -> None:
+@pytest.mark.parametrize("action", ["plan", "preview"])
+def test_a_missing_source_is_named(host: Host, action: str) -> None:
     (host.root / "mirror/Packages").unlink()
-    result = host.script("preview")
+    result = host.script(action)
     assert result.returncode and "the package lists cannot be updated" in result.stderr
+    assert result.stderr.count(f"Failed to fetch copy:{host.root}/mirror") == 1
 
 
 def test_a_failed_upgrade_forbids_reboots_until_a_corrected_version_is_installed(
@@ -153,20 +160,53 @@ def test_a_full_boot_directory_forbids_reboots(host: Host) -> None:
     assert host.obstacles("bootable") == ["boot/space"]
 
 
-def test_the_plan_of_the_role_has_new_and_unfinished_packages(host: Host, play: Play) -> None:
+def plan_of(host: Host, action: str) -> PackagePlan:
+    result = host.script(action)
+    return parse_package_plan(Output(result.returncode, result.stdout, result.stderr))
+
+
+@pytest.mark.parametrize("action", ["plan", "preview"])
+def test_the_plan_has_new_and_unfinished_packages(host: Host, action: str) -> None:
     driver = build_package(host.root, "driver", 1, "true")
     host.run("dpkg", "--log=/dev/null", "--unpack", driver).check_returncode()
     host.publish(2)
-    role = {"name": "blixard.core.rolling_migration", "tasks_from": "packages.yml"}
-    tasks: list[dict[str, object]] = [
-        {"ansible.builtin.import_role": role},
-        {"ansible.builtin.debug": {"msg": "due: {{ blixard_due | sort | join(' ') }}"}},
-    ]
-    variables = {
-        "ansible_python_interpreter": "{{ ansible_playbook_python }}",
-        "blixard_boot_directory": str(host.root / "boot"),
-    }
-    arguments = ("--check", "-i", "node1,", "-c", "local", "-e", json.dumps(variables))
-    database = {name: host._environment[name] for name in ("APT_CONFIG", "DPKG_ADMINDIR")}
-    done = play(tasks, *arguments, **database)
-    assert f"due: driver {KERNEL}" in done.stdout, done.stdout + done.stderr
+    upgrades = {upgrade["name"]: upgrade for upgrade in plan_of(host, action).upgrades}
+    assert upgrades.keys() == {"driver", KERNEL}
+    assert upgrades[KERNEL] == {"name": KERNEL, "old": "1", "new": "2"}
+
+
+@pytest.mark.parametrize("action", ["plan", "preview"])
+@pytest.mark.parametrize("cause", ["hold", "kept", "phased"])
+def test_an_update_that_apt_omits_is_named_with_its_cause(
+    host: Host, action: str, cause: str
+) -> None:
+    host.publish(2)
+    if cause == "hold":
+        host.run("apt-mark", "hold", KERNEL).check_returncode()
+    else:
+        index = host.root / "mirror/Packages"
+        field = "Depends: missing" if cause == "kept" else "Phased-Update-Percentage: 0"
+        index.write_text(f"{field}\n{index.read_text()}")
+        with (host.root / "apt.conf").open("a") as settings:
+            settings.write('APT::Get::Never-Include-Phased-Updates "true";\n')
+    plan = plan_of(host, action)
+    assert not plan.upgrades and not plan.error
+    waiting = [(each["name"], each["old"], each["new"], each["cause"]) for each in plan.waiting]
+    assert waiting == [(KERNEL, "1", "2", cause)]
+
+
+def test_any_upgrade_needs_space_for_a_second_initramfs(host: Host) -> None:
+    image = host.root / "boot/initrd.img-1"
+    image.touch()
+    space = os.statvfs(image)
+    os.truncate(image, space.f_blocks * space.f_frsize)  # a sparse file
+    microcode = build_package(host.root, "microcode", 1, "true")
+    host.run("dpkg", "--log=/dev/null", "--unpack", microcode).check_returncode()
+    assert host.obstacles("plan") == ["boot/space"]
+
+
+def test_the_holder_of_the_lock_is_named(host: Host) -> None:
+    assert not host.script("lock-holder").stdout
+    with (host.root / "var/lib/dpkg/lock-frontend").open("w") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)
+        assert f"({os.getpid()})" in host.script("lock-holder").stdout

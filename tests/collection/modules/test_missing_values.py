@@ -55,6 +55,7 @@ HARMLESS = {
     "POOL": "path shared plain_directory driver ceph_monitors ceph_pool ceph_user ceph_key "
     "ceph_data_pool ceph_namespace ceph_secure",
     "RECOVERY_POINT_INFO": "node store_timeout",
+    "ROLLING_STEP": "phase batch lock performed result request",
     "SECURITY_GROUP": "description ingress.description egress.description "
     "remove_ingress.description remove_egress.description",
     "TOKEN": "name session role delegated dest",

@@ -215,8 +215,9 @@ def concurrent_playbook(env: LabEnvironment) -> str:
 
 
 def rolling(env: LabEnvironment, **variables: object) -> Playbook:
-    """Start the rolling playbook without package upgrades."""
-    return Playbook(env, ROLLING, {"blixard_upgrade": "never", **variables})
+    """Start the rolling playbook without package upgrades. Its report omits earlier scenarios."""
+    defaults = {"blixard_upgrade": "never", "blixard_report_hours": 0}
+    return Playbook(env, ROLLING, defaults | variables)
 
 
 def _check_unchanged(env: LabEnvironment, guests: GuestGroup) -> None:

@@ -53,6 +53,8 @@ class Playbook:
             stdout=self._output,
             stderr=subprocess.STDOUT,
             start_new_session=True,
+            # A test that runs in the background would pass on its ignored SIGINT.
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # noqa: PLW1509
         )
 
     def __enter__(self) -> Self:
@@ -103,6 +105,11 @@ class Playbook:
         """Wait for the run, check that it fails, and return its output."""
         assert self._process.wait(RUN_SECONDS) != 0, f"the run did not fail: {self.tail}"
         return self.output
+
+    def interrupt(self) -> None:
+        """Press Ctrl-C, and wait until the run has ended."""
+        os.killpg(self._process.pid, signal.SIGINT)
+        self._process.wait(RUN_SECONDS)
 
     def kill(self) -> None:
         """Kill the run and its child processes, as cancelling a job does."""

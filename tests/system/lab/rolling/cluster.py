@@ -54,7 +54,7 @@ class RollingLab:
         self._pingers: dict[str, Pinger] = {}
 
     def add_guest(self, node: str, pool: str = "") -> str:
-        """Start a guest that is pinned to a node, ping it from now on, and return its name."""
+        """Start a guest, ping it from now on, and return its name. A `node` pins the guest."""
         client, number = self.env.cluster_client, len(self._pingers) + 1
         name = f"guest{number}"
         address = f"{self.env.first.address.rpartition('.')[0]}.{200 + number}"

@@ -80,7 +80,7 @@ def test_host_dies_during_a_drain_and_the_next_run_is_killed(lab: RollingLab) ->
     assert env.client().maintenance_lock().lock is not None
     with lab.roll() as resumed:
         resumed.succeeds()
-    assert "0 of 3 hosts rebooted, and 1 resumed" in resumed.output, resumed.tail
+    assert "1 of 3 hosts rebooted" in resumed.output, resumed.tail
 
 
 def test_two_runs_start_together(lab: RollingLab, tmp_path: Path) -> None:

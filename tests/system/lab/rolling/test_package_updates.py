@@ -100,7 +100,7 @@ def test_a_carrier_that_is_lost_after_the_turn_stops_the_run(
     lab: RollingLab, updates: Updates, tmp_path: Path
 ) -> None:
     def unplug(run: Playbook) -> None:
-        run.wait_for_output("Mark the host as done")
+        run.wait_for_output("host 2 of 3")
         lab.env.first.run("ip", "link", "set", "vethswitch", "down")
 
     updates.publish()

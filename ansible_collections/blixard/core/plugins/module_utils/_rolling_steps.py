@@ -339,7 +339,7 @@ def _judge_remaining_reasons(s: Situation, reasons: dict[str, str], earlier: dic
 
 def _return_notes(result: Json) -> list[str]:
     """A return that fails leaves the node active, and the VMs running on other nodes."""
-    return [*result.get("warnings", ()), *([result["error"]["message"]] if "error" in result else [])]
+    return [*map(str, result.get("warnings", ())), *([result["error"]["message"]] if "error" in result else [])]
 
 
 def _judge_comparison(s: Situation, result: Json) -> Progress:

@@ -82,7 +82,7 @@ def main() -> None:
     module = AnsibleModule(supports_check_mode=True, no_log=True, **ROLLING_STEP)
 
     def run(argv, stdin):
-        return Output(*module.run_command(list(argv), data=stdin or "\n", binary_data=True, expand_user_and_vars=False))
+        return Output(*module.run_command(list(argv), data=stdin or None, binary_data=True, expand_user_and_vars=False))
 
     run_and_exit(module, lambda client, params: serve(client, run, json.loads(params["request"])))
 

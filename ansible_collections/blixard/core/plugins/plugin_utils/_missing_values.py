@@ -111,6 +111,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         **_warn("a new network is offered on all nodes", "nodes"),
     },
     "NETWORK_INFO": _filters("name", "node"),
+    "NODE": _warn("an operator's cordon is lifted or replaced", "keep_other_cordon"),
     "NODE_HEALTH_INFO": _refuse("nothing is compared", "baseline"),
     "NODE_INFO": _filters("name"),
     "NOTIFICATION_TARGET": _warn("all CAs of the system are trusted", "ca_certificate"),

@@ -102,5 +102,5 @@ def _comparison(state: HostState) -> Json:
         "findings": state.findings,
         "accept": state.accept,
         "inspect_host": state.inspects_host,
-        "environment": state.environment,
+        "host_environment": state.environment,
     }

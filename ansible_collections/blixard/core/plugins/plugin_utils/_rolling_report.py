@@ -102,8 +102,8 @@ def _unaccepted_updates(state: HostState) -> list[str]:
 
 def fails_run(state: HostState) -> bool:
     progress = state.progress
-    is_unapproved = state.host.has_work and not state.host.is_approved
-    return bool(progress.failure or is_unapproved or progress.remaining_reasons or _unaccepted_updates(state))
+    is_unfinished = state.host.has_work and not progress.has_passed
+    return bool(progress.failure or is_unfinished or progress.remaining_reasons or _unaccepted_updates(state))
 
 
 def _open_items(state: HostState, result: str, still_outdated: list[str]) -> list[str]:

@@ -11,7 +11,8 @@ argument_specs:
         host keeps its VMs.
       - No host is changed until all hosts have passed the preflight checks. The run stops at the
         first host that fails.
-      - Progress is recorded in the cluster. To resume an interrupted run, run the role again.
+      - Progress is recorded in the cluster and on the hosts. To resume an interrupted run, run the role again.
+      - The role fails at its end if a host is not fully patched, for example because a package is on hold.
     options:
       blixard_at_once:
         description:
@@ -105,8 +106,8 @@ argument_specs:
         description:
           - Why the host needs a reboot, or an empty string if it does not. By default, the role
             detects this.
-          - Detection uses C(/run/reboot-required), an installed kernel that is newer than the
-            running kernel, and needrestart if it is installed.
+          - Detection covers C(/run/reboot-required), a newer kernel, new microcode, a rebuilt initramfs,
+            and replaced libraries that services or guests still use.
         type: str
       blixard_reboot_check_tasks:
         description: >-
@@ -211,6 +212,8 @@ argument_specs:
           - Differences that do not stop the run, as the report names them, such as V(pool/nas).
           - V(canary/NETWORK) omits a network from the canary.
           - With V(kernel/VERSION), that kernel is no reason for a reboot, and a host need not boot it.
+          - V(microcode), V(initramfs) and V(libraries) turn off these reasons for a reboot.
+          - With V(update/PACKAGE), a waiting update of that package does not fail the run. The report still names it.
         type: list
         elements: str
         default: []
@@ -245,7 +248,7 @@ argument_specs:
         version_added: 0.19.0
       blixard_baseline_directory:
         description:
-          - Directory on the host for the record of its health before its turn. It must survive a reboot.
+          - Directory on the host for its health baseline and its record of the patch night. It must survive a reboot.
         type: str
         default: /var/lib
         version_added: 0.18.0
@@ -265,13 +268,13 @@ argument_specs:
       blixard_return:
         description:
           - Which VMs migrate back to a host when it returns to service.
-          - V(pinned) selects the VMs that were explicitly placed on the host. V(all) also selects
-            the VMs that the drain migrated away.
+          - V(all) selects the VMs that the drain migrated away, so that the run leaves the VMs where it found them.
+            V(pinned) selects only the VMs that were explicitly placed on the host.
           - A VM that cannot migrate back keeps running on its current node, and is listed in the
             report.
         type: str
         choices: [pinned, all, none]
-        default: pinned
+        default: all
       blixard_return_timeout:
         description: >-
           Timeout in seconds for migrating VMs back. VMs that have not migrated by then stay on
@@ -285,3 +288,9 @@ argument_specs:
             report as the artifact C(blixard_rolling).
         type: str
         default: ""
+      blixard_report_hours:
+        description:
+          - The report includes the work of earlier runs for this many hours after their last change.
+          - It includes the work of an unfinished night regardless of its age.
+        type: float
+        default: 12

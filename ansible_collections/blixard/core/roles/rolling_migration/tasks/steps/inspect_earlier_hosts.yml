@@ -9,7 +9,7 @@
     inspect_host: true
     accept: "{{ blixard_earlier_host.accept }}"
     wait_timeout: "{{ blixard_health_timeout }}"
-  environment: "{{ blixard_earlier_host.environment }}"
+  environment: "{{ blixard_earlier_host.host_environment }}"
   delegate_to: "{{ blixard_earlier_host.host }}"
   loop: "{{ blixard_step.earlier_hosts }}"
   loop_control:

@@ -169,3 +169,18 @@ def test_nodes_that_there_are_not(api, client):
     api.script(NODES, reply({"nodes": [node(name="demo2")]}))
     with pytest.raises(ApiError, match=r"name: there is no node demo1 \(nodes: demo2\)"):
         run(client)
+
+
+@pytest.mark.parametrize("state", ["active", "cordoned"])
+def test_another_cordon_can_be_kept(api, client, state):
+    api.script(NODES, reply({"nodes": [node("drained", reason="bad DIMM")]}))
+    result = run(client, state=state, reason="patching", keep_other_cordon=True, return_vms="all")
+    assert (result["changed"], result["msg"]) == (False, "demo1 stays cordoned: bad DIMM")
+    assert methods(api) == [NODES]
+
+
+def test_a_cordon_that_is_set_while_the_task_waits_is_kept(api, client):
+    api.script(NODES, *(reply({"nodes": [node("drained", reason=reason)]}) for reason in ("patching", "bad DIMM")))
+    api.script(LIST, reply({"operations": [plan()]}), reply({"operations": []}))
+    result = run(client, state="active", reason="patching", keep_other_cordon=True, return_vms="all")
+    assert not result["changed"] and RETURN not in methods(api)

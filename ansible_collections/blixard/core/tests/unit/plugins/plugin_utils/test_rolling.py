@@ -4,135 +4,125 @@
 
 from __future__ import annotations
 
+from dataclasses import asdict, replace
+
 import pytest
-from ansible_collections.blixard.core.plugins.plugin_utils._rolling import (
-    duration,
-    faults,
-    forecast,
-    table,
-    batches,
-)
+from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Host, Node, Options, Progress
+from ansible_collections.blixard.core.plugins.module_utils._rolling_record import Record
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import forecast
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_options import read_options
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_plan import batches, quorum_obstacles
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_report import fails_run, lines, outcome
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_state import HostState
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_text import duration
+
+HELD = {"name": "ssl", "old": "1", "new": "2", "cause": "hold", "reason": "on hold"}
 
 
-def work(host, **changes):
-    shown = {
-        "host": host,
-        "node": host.upper(),
-        "due": True,
-        "left": False,
-        "steers": False,
-        "why": ["a new kernel"],
-        "packages": [],
-        "plan": None,
-        "homes": [],
-    }
-    return dict(shown, **changes)
+def host(name, **changes):
+    return replace(Host(name, name.upper(), reboot_reasons={"kernel/2": "a new kernel"}), **changes)
 
 
-def seen(voters, agents=(), can_miss=1, leader="A"):
-    members = [{"name": name, "votes": name in voters, "leads": name == leader} for name in (*voters, *agents)]
-    return {"nodes": [{"name": one["name"], "member": one} for one in members], "can_miss": can_miss}
+def nodes(voters, agents=()):
+    return [Node(name, votes=name in voters, leads=name == "A") for name in (*voters, *agents)]
 
 
 def plan(*steps, seconds=10):
     shown = {"way": "live", "reason": "", "bytes": 1 << 30}
-    steps = [dict(shown, name=name, target=target) for name, target in steps]
-    return {"steps": steps, "seconds_left": seconds}
+    return {"steps": [dict(shown, name=name, target=target) for name, target in steps], "seconds_left": seconds}
 
 
-def test_the_leader_comes_last_and_who_was_left_half_way_first():
-    works = [work("a"), work("b", due=False), work("c"), work("d", left=True)]
-    assert batches(works, seen("ABCD")) == [["d"], ["c"], ["a"]]
-    works[2]["steers"] = True
-    assert batches(works, seen("ABCD"), at_once=9, without_majority=True) == [["d", "a"], ["c"]]
+def test_an_unfinished_host_comes_first_and_the_leader_last():
+    hosts = [host("a"), host("b", reboot_reasons={}), host("c"), host("d", is_resumed=True)]
+    assert batches(hosts, nodes("ABCD"), 1, Options()) == [["d"], ["c"], ["a"]]
+    hosts[2] = host("c", is_controller=True)
+    assert batches(hosts, nodes("ABCD"), 1, Options(at_once=9, without_majority=True)) == [["d", "a"], ["c"]]
 
 
 def test_a_host_that_failed_in_service_precedes_the_host_that_was_drained():
-    works = [work("b", left=True), work("c", left=True, cordoned=True)]
-    assert batches(works, seen("ABC")) == [["c"], ["b"]]
+    hosts = [host("b", is_resumed=True, was_drained=True), host("c", is_resumed=True)]
+    assert batches(hosts, nodes("ABC"), 1, Options()) == [["c"], ["b"]]
 
 
-def test_a_host_that_cannot_be_compared_is_faulty():
-    results = [{"regressions": []}, {"unreachable": True, "msg": "no route"}, {"regressions": [{"id": "kvm"}], "msg": "kvm: lost"}]
-    found = faults(results, "abc", ["watchdog"])
-    assert list(found) == ["b", "c"]
-    assert found["b"].endswith("no route") and found["c"].endswith("blixard_accept=watchdog,kvm")
+def test_a_batch_has_only_as_many_voters_as_the_cluster_can_lose():
+    hosts, cluster = [host(name) for name in "abcdef"], nodes("ABCDE", agents="F")
+    assert batches(hosts, cluster, 2, Options(at_once=3)) == [["b", "c", "f"], ["d", "e"], ["a"]]
+    assert batches(hosts, cluster, 2, Options(at_once=6, without_majority=True)) == [["b", "c", "d", "e", "f", "a"]]
+    assert batches(hosts, cluster, 0, Options(at_once=2))[0] == ["b", "f"]
+    assert batches([], cluster, 2, Options()) == []
 
 
-def test_voters_go_as_far_as_the_cluster_can_miss_them():
-    works = [work(host) for host in "abcdef"]
-    cluster = seen("ABCDE", agents="F", can_miss=2)
-    assert batches(works, cluster, at_once=3) == [["b", "c", "f"], ["d", "e"], ["a"]]
-    assert batches(works, cluster, at_once=6, without_majority=True) == [["b", "c", "d", "e", "f", "a"]]
-    assert batches(works, dict(cluster, can_miss=0), at_once=2)[0] == ["b", "f"]
-    assert batches([], cluster) == []
+def test_a_voter_needs_a_quorum_without_it():
+    assert "one of its 2 voters" in quorum_obstacles("A", nodes("AB"), 0, Options())[0]
+    assert not quorum_obstacles("F", nodes("AB", agents="F"), 0, Options())
+    assert "unreachable: C" in quorum_obstacles("A", [*nodes("AB"), Node("C", votes=True, is_unreachable=True)], 0, Options())[0]
+
+
+def test_options_may_be_strings():
+    variables = {"blixard_at_once": "2", "blixard_canary": "no", "blixard_accept": "kvm,watchdog", "blixard_debian_release": 13}
+    assert read_options(variables.get) == Options(at_once=2, accept=["kvm", "watchdog"], debian_release="13")
 
 
 def test_a_vm_that_does_not_return_may_move_again():
     """web1 leaves a for b, and then b for elsewhere."""
-    works = [
-        work("a", plan=plan(("web1", "B"), ("db1", "C")), homes=["db1"]),
-        work("b", plan=plan(("web2", "C"))),
-        work("c", due=False),
+    hosts = [
+        host("a", drain_plan=plan(("web1", "B"), ("db1", "C")), pinned_vms=["db1"]),
+        host("b", drain_plan=plan(("web2", "C"))),
+        host("c", reboot_reasons={}),
     ]
-    said = forecast(works, [["a"], ["b"]]).splitlines()
-    assert said[:5] == [
-        "c: nothing to do",
-        "a: a new kernel",
-        "  web1 to B: 1.0 GiB",
-        "  db1 to C: 1.0 GiB",
-        "b: a new kernel",
-    ]
+    said = forecast(hosts, [["a"], ["b"]])
+    assert said[:5] == ["c: nothing to do", "a: a new kernel", "  web1 to B: 1.0 GiB", "  db1 to C: 1.0 GiB", "b: a new kernel"]
     assert said[-3:] == [
-        "  pinned: 5 migrations, 5.0 GiB, about 33 s",
         "  all:    6 migrations, 6.0 GiB, about 40 s",
+        "  pinned: 5 migrations, 5.0 GiB, about 33 s",
         "  none:   4 migrations, 4.0 GiB, about 27 s",
     ]
 
 
-def test_what_need_not_be():
-    upgrade = work("a", why=[], packages=["nginx"])
-    assert forecast([upgrade], [["a"]]) == (
-        "a: 1 package to upgrade; the host is drained if a reboot becomes necessary\n  packages: nginx"
-    )
-    assert "rebooted for its new kernel" in forecast([dict(upgrade, packages=["linux-image-amd64"])], [["a"]])
-    assert forecast([work("a", due=False)], []) == "a: nothing to do"
+def test_a_plan_without_an_estimate_says_so():
+    said = forecast([host("a", drain_plan=plan(("web1", "B"), seconds=0))], [["a"]])
+    assert said[-2] == "  none:   1 migration, 1.0 GiB" and "duration is unknown" in said[-1]
 
 
-def test_a_table_has_a_line_for_each_host():
-    ended = {"created_at_ms": 0, "since_ms": 41000}
-    drain = dict(ended, steps=[{"way": "live", "state": "done"}, {"way": "leave", "state": "done"}])
-    outcomes = [
-        {
-            "host": "node1",
-            "result": "done",
-            "why": ["a new kernel"],
-            "packages": ["linux-image-amd64"],
-            "drain": drain,
-            "rebooted": True,
-            "reboot_seconds": 130,
-            "return": None,
-            "notes": ["VM web1 stays on node node2: no room"],
-            "message": "",
-        },
-        {"host": "node2", "result": "lost", "message": "it did not answer any more"},
+def test_the_plan_names_packages_and_held_updates():
+    upgrade = host("a", reboot_reasons={}, needs_upgrade=True, packages=["nginx"], waiting_updates=[HELD])
+    assert forecast([upgrade], [["a"]]) == [
+        "a: 1 package to upgrade; the host is drained if a reboot becomes necessary",
+        "  packages: nginx",
+        "  1 update held back: ssl 2 (on hold)",
     ]
-    assert table(outcomes).splitlines() == [
+    assert "rebooted for its new kernel" in forecast([replace(upgrade, packages=["linux-image-amd64"])], [["a"]])[0]
+    assert forecast([replace(upgrade, needs_upgrade=False)], []) == ["a: 1 update held back: ssl 2 (on hold)"]
+
+
+def test_a_held_update_fails_the_run_unless_it_is_accepted():
+    state = HostState(host("a", reboot_reasons={}, waiting_updates=[HELD]), Node("A"))
+    accepted = replace(state, accept=["update/ssl"])
+    assert fails_run(state) and not fails_run(accepted)
+    assert outcome(state, 0, is_lost=False)["message"].endswith("-e blixard_accept=update/ssl")
+    entry = outcome(accepted, 0, is_lost=False)
+    assert entry["result"] == "incomplete"
+    assert lines([entry])[-1] == "Still open: a: 1 update held back: ssl 2 (on hold)"
+
+
+def test_the_report_has_a_row_and_the_details_of_each_host():
+    drain = {"kind": "drain_node", "created_at_ms": 0, "since_ms": 41000}
+    migration = {"vm": "web1", "direction": "away", "target": "B", "way": "live", "downtime_ms": 80, "started_at_ms": 0}
+    record = Record(0, 0, 0, "6.1", "6.2", packages={"linux": ["1", "2"]}, reboots=1, reboot_seconds=130)
+    record = replace(record, reboot_reasons=["a new kernel"], operations={"1": drain}, migrations={"1/web1": migration})
+    done = HostState(host("a"), Node("A"), progress=Progress(stages=["finish"]), record=asdict(record))
+    lost = HostState(host("b"), Node("B"))
+    assert lines([outcome(done, 0, is_lost=False), outcome(lost, 0, is_lost=True)]) == [
         "1 of 2 hosts rebooted",
-        "HOST   RESULT  PACKAGES  VMS AWAY   REBOOT  VMS BACK  WHY",
-        "node1  done    1         1 in 41 s  2 min   -         a new kernel",
-        "node2  lost    -         -          -       -         -",
-        "node1: VM web1 stays on node node2: no room",
-        "node2: it did not answer any more",
-    ]
-
-
-def test_the_table_counts_a_host_that_an_earlier_run_has_rebooted():
-    outcome = {"host": "node1", "result": "done", "resumed": True, "rebooted": False, "message": ""}
-    assert table([outcome]).splitlines() == [
-        "0 of 1 hosts rebooted, and 1 resumed from an earlier run",
-        "HOST   RESULT  PACKAGES  VMS AWAY  REBOOT            VMS BACK  WHY",
-        "node1  done    -         -         no longer needed  -         unfinished in an earlier run",
+        "HOST  RESULT  PACKAGES  VMS AWAY   REBOOT  VMS BACK  WHY",
+        "a     done    1         1 in 41 s  2 min   -         a new kernel",
+        "b     lost    -         -          -       -         a new kernel",
+        "a:",
+        "  packages: linux 1 -> 2",
+        "  kernel: 6.1 -> 6.2",
+        "  migrations: web1 to B (downtime 80 ms)",
+        "b: the host became unreachable. Bring it back, and run the playbook again",
+        "Still open: b: needs a reboot: a new kernel; lost",
     ]
 
 
