@@ -30,6 +30,7 @@ from tests.support.programs.released_versions import extract_version, has_commit
 from tests.system.lab.moves.cluster import RELEASE, lab_environment
 
 CASES = ("lab", "scale", "bootstrap")
+ROLLING, BOOTSTRAP = "blixard.core.rolling_migration", "playbooks/bootstrap.yml"
 RELEASED_COMMIT = "73b8a5c6"
 OVERHEAD_RATIO_MAX, CPU_RATIO_MAX, SCALE_RATIO_MAX = 0.4, 0.5, 12
 WORK_TASKS = (
@@ -82,7 +83,7 @@ def _slowest_tasks(run: TimedRun) -> dict[str, float]:
 
 
 def _play(lab: Lab, playbook: str, collections: Path, variables: Mapping[str, str]) -> TimedRun:
-    arguments = ("-i", "inventories/lab", "-e", json.dumps(variables), f"blixard.core.{playbook}")
+    arguments = ("-i", "inventories/lab", "-e", json.dumps(variables), playbook)
     return timed_run(arguments, BLIXARD_LAB=lab.name, ANSIBLE_COLLECTIONS_PATH=str(collections))
 
 
@@ -101,7 +102,7 @@ def _compare_versions(rounds: int, progress: Progress) -> Measured:
             for kind, variables in (("forced", FORCED), ("idle", {})):
                 for side, collections in (("ours", ROOT), ("released", released)):
                     env.make_witness_leader()
-                    timed = _play(env.lab, "rolling_migration", collections, variables)
+                    timed = _play(env.lab, ROLLING, collections, variables)
                     runs.setdefault(f"{side}_{kind}", []).append(timed)
                     progress(f"{side}, {kind}: {timed.seconds:.0f} s, {timed.tasks} tasks")
     results = {name: _summary(each) for name, each in runs.items()}
@@ -153,7 +154,7 @@ def _repeat_bootstrap(rounds: int, progress: Progress) -> Measured:
     try:
         progress("forming a cluster from three bare hosts")
         lab("up", "--bare", "--with-libvirt", "--release", RELEASE)
-        _first, *runs = (_play(lab, "bootstrap", ROOT, {}) for _ in range(1 + rounds))
+        _first, *runs = (_play(lab, BOOTSTRAP, ROOT, {}) for _ in range(1 + rounds))
     finally:
         lab("down")
     return {"bootstrap": _summary(runs), "bootstrap_task_seconds": _slowest_tasks(runs[-1])}, []

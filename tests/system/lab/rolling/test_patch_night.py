@@ -36,7 +36,7 @@ def test_the_second_run_reports_the_whole_night(tmp_path: Path) -> None:
         before, earlier = boot_ids(env), {operation.id for operation in client.operations()}
         variables = {"blixard_upgrade": "running", "blixard_report": str(report)}
 
-        with lab.roll(blixard_lock_ttl=12, **variables) as run:
+        with lab.roll(**variables) as run:
             run.wait_for_output(f"{FIRST} is drained")
             client.cordon_node(THIRD, reason="bad DIMM")
             wait_until(

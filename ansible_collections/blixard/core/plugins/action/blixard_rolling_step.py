@@ -260,11 +260,12 @@ class ActionModule(ApiAction):
         warning = "{0} may still be running a command of {1}. Do not reboot the host until the command has ended."
         is_down = any(state.progress.stays_down for state in states.values())
         has_deferred_reboot = any("defer_reboot" in state.progress.stages for state in states.values())
+        failed = [each for each in outcomes if _rolling_report.fails_run(states[each["host"]])]
         healthy = [name for name in self._hosts if not states[name].progress.failure]
         return {
             "outcomes": outcomes,
             "lines": _rolling_report.lines(outcomes),
-            "failures": {each["host"]: "; ".join(each["open"]) for each in outcomes if _rolling_report.fails_run(states[each["host"]])},
+            "failures": {each["host"]: "; ".join(each["open"]) or each["message"] for each in failed},
             "busy_nodes": [states[name].host.node for name in busy],
             "busy_warnings": [warning.format(name, tasks) for name, tasks in busy.items()],
             "releases_lock": not (busy or is_down or has_deferred_reboot),

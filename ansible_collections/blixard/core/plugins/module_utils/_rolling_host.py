@@ -33,7 +33,7 @@ class Output(NamedTuple):
     stderr: str
 
 
-Run = Callable[[Sequence[str], str], Output]
+Run = Callable[["Sequence[str]", str], Output]
 """Runs a command on the host, with a text as its standard input."""
 
 

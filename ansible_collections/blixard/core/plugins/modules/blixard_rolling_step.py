@@ -69,6 +69,7 @@ name:
 """
 
 import json
+from collections.abc import Sequence
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import ROLLING_STEP
@@ -81,7 +82,7 @@ def main() -> None:
     # The request contains whole scripts, which would flood the host's system log.
     module = AnsibleModule(supports_check_mode=True, no_log=True, **ROLLING_STEP)
 
-    def run(argv, stdin):
+    def run(argv: Sequence[str], stdin: str) -> Output:
         return Output(*module.run_command(list(argv), data=stdin or None, binary_data=True, expand_user_and_vars=False))
 
     run_and_exit(module, lambda client, params: serve(client, run, json.loads(params["request"])))
