@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
+from dataclasses import fields
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from jinja2 import nodes
 from ansible_collections.blixard.core.plugins.filter.as_list import as_list
 from ansible_collections.blixard.core.plugins.module_utils import _argspec
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Options
 from ansible_collections.blixard.core.plugins.plugin_utils._list_options import with_lists
 from ansible_collections.blixard.core.plugins.plugin_utils._normalization import normalize_options
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
@@ -178,7 +180,8 @@ def test_every_list_variable_of_a_role_is_read_through_the_filter() -> None:
                 if kinds.get(name, kind) != kind:
                     wrong.append(f"{file}: write {name} | blixard.core.as_list({kinds[name]!r})")
     assert wrong == []
-    assert kinds.keys() <= seen
+    # The role rolling_migration applies the filter in Python.
+    assert kinds.keys() <= seen | {f"blixard_{option.name}" for option in fields(Options)}
 
 
 def test_expressions_of_the_roles_read_strings(play: Play, tmp_path: Path) -> None:

@@ -165,6 +165,8 @@ plugin_routing:
       redirect: blixard.core.blixard_recovery_point_info
     restore_pause:
       redirect: blixard.core.blixard_restore_pause
+    rolling_step:
+      redirect: blixard.core.blixard_rolling_step
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:
@@ -300,6 +302,8 @@ plugin_routing:
       redirect: blixard.core.blixard_recovery_point_info
     restore_pause:
       redirect: blixard.core.blixard_restore_pause
+    rolling_step:
+      redirect: blixard.core.blixard_rolling_step
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:
