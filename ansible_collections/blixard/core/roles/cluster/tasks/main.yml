@@ -18,7 +18,7 @@
   register: blixard_named
   changed_when: false
   check_mode: false
-  when: blixard_seen.rc == 0
+  when: blixard_seen.rc == 0 and not blixard_surveyed_name
 
 # In check mode a new host has no daemon yet.
 - name: Form the cluster

@@ -1,8 +1,10 @@
 ---
 # This host's node name, and the cluster status that the host reports.
 blixard_member: >-
-  {{ blixard_named.stdout | default('') or (blixard_settings | default({})).node.name | default('')
-     or ansible_facts.hostname | lower }}
+  {{ blixard_named.stdout | default('') or blixard_surveyed_name
+     or (blixard_settings | default({})).node.name | default('') or ansible_facts.hostname | lower }}
+# The start of the CLI is the slowest step on an unchanged host, whose name the role node has already read.
+blixard_surveyed_name: "{{ '' if blixard_needs_setup | default(true) | bool else blixard_survey.node | default('') }}"
 blixard_is_witness: "{{ blixard_witness | default(false) | bool }}"
 blixard_status: "{{ blixard_seen.stdout | from_json }}"
 

@@ -129,7 +129,6 @@ def old_cluster_details(address: str, level: int) -> dict[str, object]:
     ha = call(address, "ClusterService/GetHaStatus") if level >= HA_LEVEL else {}
     lock = call(address, "ClusterService/GetMaintenanceLock") if level >= LOCK_LEVEL else {}
     return {
-        "node": call(address, "MemberService/GetMemberCertificate").get("name", ""),
         "has_ha": bool(ha),
         "is_armed": ha.get("armed", False),
         "lock_owner": (lock.get("lock") or {}).get("owner", ""),
@@ -151,8 +150,9 @@ def survey(root: Path) -> dict[str, object]:
     details: dict[str, object] = {}
     if members:
         level = reply["level"]
+        details["node"] = call(address, "MemberService/GetMemberCertificate").get("name", "")
         if level < OLDEST_SERVED_LEVEL:
-            details = old_cluster_details(address, level)
+            details |= old_cluster_details(address, level)
     elif not is_member:
         level = 0
     elif record:
