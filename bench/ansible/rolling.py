@@ -18,6 +18,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import structlog
+
 from bench.ansible.timed_run import TimedRun, timed_run
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
@@ -117,6 +119,7 @@ def _compare_versions(rounds: int, progress: Progress) -> Measured:
 
 
 def _compare_sizes(progress: Progress) -> Measured:
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())  # silences the daemons
     runs = {}
     for count in (3, 30):
         progress(f"rebooting {count} simulated hosts")

@@ -51,7 +51,11 @@ def timed_run(arguments: Sequence[str | Path], **environment: str) -> TimedRun:
                 stdout=output,
                 stderr=output,
             )
-            _, status, usage = os.wait4(process.pid, 0)
+            try:
+                _, status, usage = os.wait4(process.pid, 0)
+            except KeyboardInterrupt:
+                process.kill()
+                raise
         ended, process.returncode = time.monotonic(), os.waitstatus_to_exitcode(status)
         if process.returncode:
             raise CannotMeasure(f"ansible-playbook has failed: {log.read_text()[-4000:]}")

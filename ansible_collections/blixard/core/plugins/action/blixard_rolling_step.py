@@ -199,7 +199,8 @@ class ActionModule(ApiAction):
         state = states[self._name]
         details = (result["task"], result.get("msg"), result.get("stderr"))
         failure = dict(result, failed=True, msg=": ".join(str(detail) for detail in details if detail))
-        self._files.save(self._after(state, states, Step(**state.step), failure))
+        if state.step:
+            self._files.save(self._after(state, states, Step(**state.step), failure))
         return {}
 
     def _situation(self, state: HostState, states: dict[str, HostState]) -> Situation:

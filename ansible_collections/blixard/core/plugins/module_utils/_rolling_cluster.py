@@ -62,7 +62,7 @@ def plan_drain(client: Client, node: str, options: Options) -> Json:
 
 def change_lock(client: Client, owner: str, **changes: object) -> Json | None:
     """Renew the maintenance lock with these options of blixard_maintenance_lock, and return it."""
-    unchanged = {"nodes": None, "reason": None, "ttl": None, "keep_nodes": [], "skip_if": [], "lock_timeout": 0, "wait_timeout": 0}
+    unchanged: Json = {"nodes": None, "reason": None, "ttl": None, "keep_nodes": [], "skip_if": [], "lock_timeout": 0, "wait_timeout": 0}
     params = {**unchanged, "state": "renewed", "owner": owner, "quorum": "keep", **changes}
     lock: Json | None = _maintenance_lock.ensure(client, params, False)["lock"]
     return lock
@@ -70,7 +70,7 @@ def change_lock(client: Client, owner: str, **changes: object) -> Json | None:
 
 def health(client: Any, node: str, seconds: int, **changes: object) -> Json:
     """Return the result of blixard_node_health_info with these options."""
-    defaults = {"baseline": None, "findings": [], "scope": "host", "inspect_host": False, "accept": []}
+    defaults: Json = {"baseline": None, "findings": [], "scope": "host", "inspect_host": False, "accept": []}
     result: Json = _node_health.info(client, {**defaults, "name": node, "wait_timeout": seconds, **changes})
     return result
 
@@ -80,15 +80,18 @@ def compare_nodes(client: Client, hosts: list[Json], seconds: int) -> list[Json]
     shared, results = _SharedReplies(client), []
     for host in hosts:
         request = {"baseline": host["baseline"], "findings": host["findings"], "accept": host["accept"], "scope": "in_service"}
-        for source, wait_seconds in ((shared, 0), (client, seconds)):
-            try:
-                result = health(source, host["node"], wait_seconds, **request)
-            except ApiError as error:
-                result = error.result()
-            if result.get("regressions") == []:
-                break
+        result = _try_health(shared, host["node"], 0, request)
+        if result.get("regressions") != []:
+            result = _try_health(client, host["node"], seconds, request)
         results.append(dict(result, blixard_earlier_host=host))
     return results
+
+
+def _try_health(client: Any, node: str, seconds: int, changes: Json) -> Json:
+    try:
+        return health(client, node, seconds, **changes)
+    except ApiError as error:
+        return dict(error.result())
 
 
 class _SharedReplies:

@@ -65,11 +65,11 @@ class Driver:
         """Return the host's new state, with the step that a task file must perform next, if any."""
         self._end_tracked_tasks()
         self._save_record()
+        arguments: Json = {}
         while True:
             self._read_node()
             step = next_step(self._situation)
             if step is None:
-                arguments = {}
                 break
             try:
                 if step.name in TASK_FILE_STEPS:
