@@ -49,6 +49,7 @@ def changed_values(
     kind, _, name = resource.partition("/")
     old: object
     new: object
+    attributes: tuple[str, ...]
     if resource in _CLUSTER_SETTINGS:
         old, new, attributes = before, after, _CLUSTER_SETTINGS[resource]
     elif kind == "vm" and (vm := before.vm(name)):

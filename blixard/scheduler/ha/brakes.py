@@ -70,7 +70,8 @@ def lost_nodes(
         nodes[first : bisect_left(times, at_ms + JOINT_LOSS_MS)]
         for first, at_ms in enumerate(times)
     )
-    return sorted(max(groups, key=len, default=[]))
+    largest: list[str] = max(groups, key=len, default=[])
+    return sorted(largest)
 
 
 def joint_loss_end_ms(state: ClusterState) -> float:
