@@ -20,6 +20,8 @@ from blixard.scheduler.ha.lost_network import plan_automatic_migration
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.scheduler.migration.plan import MigrationRequest
+from blixard.state.activities.kinds import Effect
+from blixard.state.activities.vm_activities import has_effect
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.ha import host_failures
@@ -79,7 +81,7 @@ def leaving_vms(state: ClusterState) -> list[VmRecord]:
         if not (node in state.cordons or state.leases[node].has_open_failure)
         for vm in state.vms_on(node)
         if vm.spec.ha is HaMode.RESTART and vm.state is VmState.RUNNING
-        if should_run(state, vm) and not (vm.moving or vm.current_handover)
+        if should_run(state, vm) and not has_effect(vm, Effect.RELOCATES, Effect.FAILS_OVER)
     )
     return in_start_order(state, vms)
 

@@ -21,7 +21,7 @@ from blixard.scheduler.ha.remedies import fault_remedy
 from blixard.scheduler.ha.start_delays import StartDelay, start_delays
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.activities import vm_activities
-from blixard.state.activities.kinds import Action, Activity
+from blixard.state.activities.kinds import Action, Activity, Effect
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.leases import armed_vms
@@ -72,7 +72,8 @@ def host_loss(
     without_ha = (
         vm.name
         for vm in state.vms_on(node)
-        if vm.spec.ha is not HaMode.RESTART and is_on(vm) and not (vm.deleting or vm.drill)
+        if vm.spec.ha is not HaMode.RESTART and is_on(vm)
+        if not vm_activities.has_effect(vm, Effect.REMOVES_VM)
     )
     return HostLoss(
         node=node,

@@ -42,7 +42,7 @@ NOT_IN_A_SITE = {
     "needs a copy in progress": "vm_live_copy",
     "need a lost disk": "pool_accept_empty vm_recreate_disk",
     "need the data of a former VM or cluster": "pool_import unused_data",
-    "surrounds the maintenance of a host": "maintenance_lock",
+    "surrounds the maintenance of a host": "maintenance_lock rolling_step",
     "follows a state restore": "restore_pause",
     "would keep the images and the pool from being deleted": "vm_retention",
     "need a server outside the cluster": "notification_target offsite_copy",

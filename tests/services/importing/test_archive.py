@@ -111,7 +111,7 @@ async def test_two_vms_of_one_archive_share_its_image(node: InProcessNode) -> No
     await imported(node, data, "web3", hostname="db.example", memory_mib=512)
     two, three = node.vm("web2"), node.vm("web3")
     assert two.image == three.image
-    assert (two.spec.vcpus, two.spec.hostname) == (3, "www.example")
+    assert (two.spec.vcpus, two.spec.hostname) == (3, "web2"), "a copy has its own identity"
     assert (three.spec.memory_mib, three.spec.hostname) == (512, "db.example")
     assert len(node.state.images) == 2
 

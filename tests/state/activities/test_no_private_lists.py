@@ -67,7 +67,7 @@ EXEMPT = {
         reconcile/vm/restore:install_restored_files=3 reconcile/vm/revert:plan_revert=2
         reconcile/vm/worker:_settle_disk_move=2 scheduler/replication/failover:failover_objections=2
         scheduler/vm/update:plan_update=2 services/problems/live_copies:stalled=2
-        services/vm/live_copy:cancel_live_copy=2
+        services/vm/live_copy:cancel_live_copy=2 scheduler/faults:can_send_last_changes=2
     """,
     "chooses a message or a remedy": """
         scheduler/ha/remedies:plan_migration_or_advise=2 scheduler/ha/remedies:fault_remedy=2

@@ -127,8 +127,10 @@ class CheckpointExports:
         """Implement CheckpointBackend.find_unchanged."""
 
         def examine(found: DomainDisks) -> UnchangedDisks | None:
+            if found.files != found:
+                return None
             for disk in found.disks:
-                if is_rbd(disk.path) or is_overlay(Path(disk.path)):
+                if is_overlay(Path(disk.path)):
                     return None
                 if disk.read_only and not is_unchanged(found.directory, disk.path, since):
                     return None
