@@ -1,4 +1,4 @@
-"""The intervals of the notification loops. docs/operations/notifications.md lists them too."""
+"""The intervals of the notification loops. docs/design/monitoring.md lists them too."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Imports real files of each format by each method, and checks the table in the docs.
 
-The table is in docs/guides/images.md. Set WRITE_TABLE=1 to regenerate it after a change.
+The table is in docs/design/images.md. Set WRITE_TABLE=1 to regenerate it after a change.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.images.published_formats import RECIPES, make_all, shell
 from tests.support.network.web_server import file, web_server
 
-PAGE = Path(__file__).parents[3] / "docs/guides/images.md"
+PAGE = Path(__file__).parents[3] / "docs/design/images.md"
 HEAD = "| file | result of the import |\n|---|---|\n"
 STORED_UNCHANGED = {"bare.img", "disc.iso"}
 
