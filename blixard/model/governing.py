@@ -68,6 +68,31 @@ class ExtraAmounts(Value, frozen=True):
     devices: int = 0
 
 
+class VmLimits(Value, frozen=True):
+    """The default and the highest CPU and I/O settings of each VM of a tenant. 0 means not set.
+
+    Each field is named after a field of `VmSpec`. Without `max_cpu_weight`, the highest weight is
+    the default weight, and at least the normal weight of 100.
+    """
+
+    default_cpu_weight: int = 0
+    max_cpu_weight: int = 0
+    default_cpu_limit: float = 0.0
+    max_cpu_limit: float = 0.0
+    default_disk_limit_mib_per_second: int = 0
+    max_disk_limit_mib_per_second: int = 0
+    default_disk_limit_iops: int = 0
+    max_disk_limit_iops: int = 0
+    default_network_limit_mbit_per_second: int = 0
+    max_network_limit_mbit_per_second: int = 0
+
+
+LIMITED_SETTINGS = tuple(
+    name.removeprefix("max_") for name in VmLimits.__struct_fields__ if name.startswith("max_")
+)
+"""The fields of `VmSpec` for which a quota can set a default and a maximum."""
+
+
 class QuotaRecord(Value, frozen=True):
     """A tenant's quota in the replicated state."""
 
@@ -75,6 +100,7 @@ class QuotaRecord(Value, frozen=True):
     limits: Amounts
     backup_limits: BackupAmounts | UnsetType = UNSET
     extra_limits: ExtraAmounts | UnsetType = UNSET
+    vm_limits: VmLimits | UnsetType = UNSET
 
 
 class TenantQuota(Value, frozen=True):
@@ -95,6 +121,7 @@ class TenantQuota(Value, frozen=True):
     revision: int = 0
     extra_limits: ExtraAmounts = ExtraAmounts()
     extra_used: ExtraAmounts = ExtraAmounts()
+    vm_limits: VmLimits = VmLimits()
 
 
 class TenantResource(Value, frozen=True):

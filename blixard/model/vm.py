@@ -271,6 +271,8 @@ class VmSpec(Value, frozen=True):
     cloud_init_seed: CloudInitSeed = CloudInitSeed.ALWAYS
     dhcp_identifier: DhcpIdentifier = DhcpIdentifier.AUTO
     allow_duplicate_addresses: bool = False
+    cpu_weight: int = 0
+    cpu_limit: float = 0.0
 
     def has_seed(self, *, has_user_data: bool) -> bool:
         """Return whether the guest sees a seed. A stored spec does not contain its user-data."""

@@ -13,7 +13,7 @@ from operator import ne
 
 from msgspec.structs import astuple
 
-from blixard.model import io_limits
+from blixard.model import cpu, io_limits
 from blixard.model.base import Value
 from blixard.model.device import DEVICES_PER_VM_MAX
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
@@ -60,6 +60,7 @@ class FieldType(StrEnum):
 
     STRING = "string"
     INTEGER = "integer"
+    NUMBER = "number"
     BOOLEAN = "true or false"
     STRING_MAP = "map of string to string"
     NIC_LIST = "list of interfaces"
@@ -123,7 +124,7 @@ class Field(Value, frozen=True):
     is_copied: bool = False
     """Whether a copy keeps this policy: true if it confines the guest, or enrols it in nothing."""
     unit: str = ""
-    default: int | str | None = None
+    default: float | str | None = None
     default_text: str = ""
     minimum: int = 0
     maximum: int = 0
@@ -180,6 +181,7 @@ _WITHIN_MAXIMUMS = (
 _IO_LIMIT_EFFECT = (
     "immediately; see [disk and network limits](vm-settings.md#disk-and-network-limits)"
 )
+_CPU_EFFECT = "immediately; see [CPU weight and limit](vm-settings.md#cpu-weight-and-limit)"
 
 FIELDS: tuple[Field, ...] = (
     Field(
@@ -1186,6 +1188,43 @@ FIELDS: tuple[Field, ...] = (
         group=Group.NETWORK,
         version_added="0.20.0",
         label="Allow duplicate addresses",
+    ),
+    Field(
+        name="cpu_weight",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
+        type=FieldType.INTEGER,
+        help=(
+            "Share of CPU time while the host's CPUs are busy, relative to the other guests: "
+            f"{cpu.WEIGHT_MIN} to {cpu.WEIGHT_MAX}. 0: the normal weight of {cpu.DEFAULT_WEIGHT}."
+        ),
+        example="200",
+        change=Change.LIVE,
+        default=0,
+        minimum=cpu.WEIGHT_MIN,
+        maximum=cpu.WEIGHT_MAX,
+        redefines=True,
+        group=Group.CPU_AND_MEMORY,
+        version_added="0.20.0",
+        takes_effect=_CPU_EFFECT,
+        label="CPU weight",
+    ),
+    Field(
+        name="cpu_limit",
+        field_class=FieldClass.POLICY,
+        is_copied=True,
+        type=FieldType.NUMBER,
+        help="Limit for the host CPU time that the VM uses, in CPUs, such as 0.5. 0: no limit.",
+        example="1.5",
+        change=Change.LIVE,
+        unit="CPUs",
+        default=0.0,
+        maximum=VCPUS_MAX,
+        redefines=True,
+        group=Group.CPU_AND_MEMORY,
+        version_added="0.20.0",
+        takes_effect=_CPU_EFFECT,
+        label="CPU limit",
     ),
 )
 

@@ -27,6 +27,8 @@ _HOST = {
 _VM = {
     "cpus": "Virtual CPUs of a running VM.",
     "cpu_seconds_total": "Host CPU time that a VM has used, including QEMU's own threads.",
+    "cpu_wait_seconds_total": "Time that a VM's virtual CPUs have waited for a host CPU, summed.",
+    "cpu_limit": "A VM's CPU limit in CPUs, if it has one.",
     "memory_used_bytes": "Host memory that a VM occupies, including QEMU's own memory.",
     "memory_total_bytes": "Memory that a VM's guest currently has.",
     "disk_read_bytes_total": "Bytes that a VM has read from the host's storage.",

@@ -16,11 +16,12 @@ from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.state import pool_requests
-from blixard.state.access import extra_quotas, quotas
+from blixard.state.access import extra_quotas, quotas, vm_limits
 from blixard.state.activities import early_checks
 from blixard.state.backup import drills, live_copies
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
+from blixard.state.cpus import assignments as cpu_assignments
 from blixard.state.devices import assignments as device_assignments
 from blixard.state.images import usage as image_usage
 from blixard.state.nodes import members
@@ -33,6 +34,7 @@ from blixard.state.replay_levels import (
     PLACEMENT_LEVEL,
     PLACING_LEVEL,
     POOLS_LEVEL,
+    RELEASE_0_20_LEVEL,
     TENANTS_LEVEL,
 )
 from blixard.state.results import advance_clock, find_outcome, may_be_evicted, with_result
@@ -103,6 +105,9 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
         if command.level >= POOLS_LEVEL:
             pool_requests.check(state, after, command.body)
         extra_quotas.check(state, after, command.body)  # Earlier levels have no such limits.
+        if command.level >= RELEASE_0_20_LEVEL:
+            vm_limits.check(state, after, command.body)
+            after = cpu_assignments.update(state, after)
         if command.level >= DEVICES_LEVEL:
             after = device_assignments.update(state, after, command)
         if command.level >= PLACEMENT_LEVEL:

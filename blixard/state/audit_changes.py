@@ -23,7 +23,7 @@ _SEALED = "sealed_"
 _SPEC = ("spec",)
 _SETTINGS: Mapping[str, tuple[_Table, tuple[str, ...]]] = {
     "volume": (lambda state: state.volumes, ("size_mib", "pool", "deletion_protection")),
-    "quota": (lambda state: state.quotas, ("limits", "backup_limits", "extra_limits")),
+    "quota": (lambda state: state.quotas, ("limits", "backup_limits", "extra_limits", "vm_limits")),
     "policy": (lambda state: state.policies, ("text",)),
     "schedule": (lambda state: state.schedules, _SPEC),
     "offsite-copy": (lambda state: state.offsite_copies, _SPEC),

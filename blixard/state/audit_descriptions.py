@@ -14,7 +14,7 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
-from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, VmLimits
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.placement import BALANCING_FIELDS
@@ -247,8 +247,10 @@ def quota_fields(before: ClusterState, command: c.Command, body: c.PutQuota) -> 
     old_limits = asdict(Amounts() if old is None else old.limits)
     old_limits |= asdict((old and old.backup_limits) or BackupAmounts())
     old_limits |= asdict((old and old.extra_limits) or ExtraAmounts())
+    old_limits |= asdict((old and old.vm_limits) or VmLimits())
     new = asdict(body.quota.limits) | asdict(body.quota.backup_limits or BackupAmounts())
     new |= asdict(body.quota.extra_limits or ExtraAmounts())
+    new |= asdict(body.quota.vm_limits or VmLimits())
     return tuple(f"{name}={limit}" for name, limit in new.items() if limit != old_limits[name])
 
 

@@ -28,6 +28,7 @@ class UsageHistory:
     def add(self, subject: str, sample: Usage) -> None:
         """Add a sample to a subject's history, and create the file if necessary."""
         path, flags = self._path(subject), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
+        _convert_short_file(path)
         try:
             fd = os.open(path, flags, 0o600)
         except FileNotFoundError:
@@ -46,7 +47,7 @@ class UsageHistory:
     ) -> GetLocalUsageReply:
         """Return a subject's points in a range; none if the subject has no history here."""
         try:
-            content = self._path(subject).read_bytes()
+            content = rings.in_current_format(self._path(subject).read_bytes())
         except FileNotFoundError:
             return GetLocalUsageReply()
         return rings.read_range(content, usage_range, now_ms=now_ms, node=node)
@@ -62,6 +63,22 @@ class UsageHistory:
 
     def _path(self, subject: str) -> Path:
         return self._directory / f"{subject}{_SUFFIX}"
+
+
+def _convert_short_file(path: Path) -> None:
+    """Replace a file of version 0.19.0 as a whole, so that a crash or a full disk keeps it."""
+    try:
+        if path.stat().st_size != rings.SHORT_FILE_BYTES:
+            return
+    except FileNotFoundError:
+        return
+    converted = path.with_name("converted.tmp")
+    converted.touch(mode=0o600)
+    with converted.open("wb") as file:
+        file.write(rings.in_current_format(path.read_bytes()))
+        file.flush()
+        os.fsync(file.fileno())
+    converted.replace(path)
 
 
 def _allocate(fd: int, size: int) -> None:

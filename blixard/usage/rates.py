@@ -25,6 +25,7 @@ MEASURES = (
     "network_transmit_bytes_per_second",
     "storage_used_bytes",
     "storage_total_bytes",
+    "cpu_wait_percent",
 )
 """The fields of `Usage` that are averaged, in the order in which the history files store them."""
 
@@ -48,6 +49,7 @@ def usage_between(
         return max(later - earlier, 0) / seconds  # a total shrinks when a device is removed
 
     busy_cores = rate(before.cpu_seconds, after.cpu_seconds)
+    waiting_cpus = rate(before.cpu_wait_seconds, after.cpu_wait_seconds)
     values = (
         # QEMU's own threads can take a VM above the capacity of its virtual CPUs.
         min(100 * busy_cores / max(after.cpus, 1), 100),
@@ -60,6 +62,7 @@ def usage_between(
         rate(before.network_transmitted_bytes, after.network_transmitted_bytes),
         after.storage_used_bytes,
         after.storage_total_bytes,
+        min(100 * waiting_cpus / max(after.cpus, 1), 100),
     )
     return from_values(values, at_ms=at_ms, node=node)
 
@@ -71,8 +74,10 @@ def to_values(usage: Usage) -> list[float]:
 
 def from_values(values: Sequence[float], *, at_ms: int, node: str) -> Usage:
     """Return the sample that has these `MEASURES`."""
-    fields: dict[str, Any] = dict(zip(MEASURES, map(round, values), strict=True))
-    fields["cpu_percent"] = round(float(values[0]), 2)
+    fields: dict[str, Any] = {
+        name: round(float(value), 2) if name.endswith("_percent") else round(value)
+        for name, value in zip(MEASURES, values, strict=True)
+    }
     return Usage(at_ms=at_ms, node=node, **fields)
 
 

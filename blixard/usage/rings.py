@@ -14,6 +14,8 @@ averages of `blixard.usage.rates.MEASURES` as 32-bit floats, and a CRC-32, all l
 Each record is valid on its own, so the file needs no header and no recovery. A record that is zero,
 torn or from another format fails its checksum, and appears as a gap in the history. The open
 records are adjacent, so that a sample usually changes only two pages of the file.
+
+Up to version 0.19.0, a record lacked the last measure. Such a file is recognized by its size.
 """
 
 from __future__ import annotations
@@ -36,6 +38,9 @@ OPEN_RECORDS_BYTES = len(_RANGES) * RECORD_BYTES
 *_RING_OFFSETS, FILE_BYTES = accumulate(
     (usage_range.steps * RECORD_BYTES for usage_range in _RANGES), initial=OPEN_RECORDS_BYTES
 )
+
+_SHORT_RECORD_BYTES = RECORD_BYTES - 4
+SHORT_FILE_BYTES = FILE_BYTES // RECORD_BYTES * _SHORT_RECORD_BYTES
 
 
 class _Record(NamedTuple):
@@ -90,6 +95,19 @@ def read_range(
         ),
         sample_counts=tuple(record.samples for record in ordered),
     )
+
+
+def in_current_format(content: bytes) -> bytes:
+    """Return the content of a file, with a waiting time of 0 added to records that have none."""
+    if len(content) != SHORT_FILE_BYTES:
+        return content
+    records = []
+    for end in range(_SHORT_RECORD_BYTES, len(content) + 1, _SHORT_RECORD_BYTES):
+        body, checksum = content[end - _SHORT_RECORD_BYTES : end - 4], content[end - 4 : end]
+        extended = body + bytes(4)
+        is_valid = checksum == _checksum(body)
+        records.append(extended + _checksum(extended) if is_valid else bytes(RECORD_BYTES))
+    return b"".join(records)
 
 
 def _checksum(body: bytes) -> bytes:

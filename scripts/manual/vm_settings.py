@@ -36,7 +36,12 @@ _CLASS_ROWS = {
         ("copied", "current", "kept", "kept", "current"),
     ),
 }
-_OPTION_TYPES = {FieldType.INTEGER: "int", FieldType.BOOLEAN: "bool", FieldType.NAME_LIST: "list"}
+_OPTION_TYPES = {
+    FieldType.INTEGER: "int",
+    FieldType.NUMBER: "float",
+    FieldType.BOOLEAN: "bool",
+    FieldType.NAME_LIST: "list",
+}
 _UNIT_NOTES = {
     Kind.SIZE: "In MiB or with a unit, such as V(512MiB) or V(2GiB).",
     Kind.DURATION: "In seconds or with a unit, such as V(5m).",

@@ -28,6 +28,7 @@ from blixard.model.vm_fields import (
 TYPES = {
     str: FieldType.STRING,
     int: FieldType.INTEGER,
+    float: FieldType.NUMBER,
     dict[str, str]: FieldType.STRING_MAP,
     tuple[NicSpec, ...]: FieldType.NIC_LIST,
     tuple[str, ...]: FieldType.NAME_LIST,
@@ -84,7 +85,8 @@ def test_examples_are_valid(row: Field) -> None:
 def test_rows_are_complete(row: Field) -> None:
     assert row.help.endswith(".")
     assert row.minimum <= row.maximum
-    is_amount = row.type is FieldType.INTEGER and row.name not in {
+    is_amount = row.type in {FieldType.INTEGER, FieldType.NUMBER} and row.name not in {
+        "cpu_weight",
         "autostart_order",
         "hardware_revision",
         "devices",

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import struct
 import subprocess
+import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -50,7 +52,7 @@ def test_the_file_never_grows_and_old_points_expire(tmp_path: Path) -> None:
     history, days = UsageHistory(tmp_path), range(0, 800 * 86_400, 86_400)
     for seconds in days:
         add(history, seconds)
-    assert (tmp_path / "usage/host.rings").stat().st_size == rings.FILE_BYTES == 89_128
+    assert (tmp_path / "usage/host.rings").stat().st_size == rings.FILE_BYTES == 96_544
     for usage_range, count in zip(UsageRange, (1, 1, 7, 30, 365), strict=True):
         assert offsets(read(history, usage_range, days[-1])) == list(days[-count:])
     assert not read(history, UsageRange.WEEK, days[-1] + 8 * 86_400).points
@@ -101,3 +103,18 @@ def test_an_existing_history_keeps_working_on_a_full_disk(small_disk: Path) -> N
     filler.unlink()
     add(history, 3590, subject="new")
     assert history.read("new", UsageRange.HOUR, now_ms=START_MS + 3_600_000, node="n1").points
+
+
+def test_a_history_of_version_0_19_is_kept(tmp_path: Path) -> None:
+    body = struct.pack("<II10f", START_MS // 10_000, 1, 12.5, *range(1, 10))
+    record = body + zlib.crc32(body, 1).to_bytes(4, "little")
+    (tmp_path / "usage").mkdir()
+    (tmp_path / "usage/host.rings").write_bytes(record.ljust(89_128, b"\0"))
+    history, hour = UsageHistory(tmp_path), next(iter(UsageRange))
+    (old,) = read(history, hour, 0).points
+    assert old == Usage(START_MS, "n1", 12.5, *range(1, 10))
+    history.add(HOST, Usage(START_MS + 10_000, cpu_wait_percent=2.25))
+    assert read(history, hour, 10).points == (
+        old,
+        Usage(START_MS + 10_000, "n1", cpu_wait_percent=2.25),
+    )

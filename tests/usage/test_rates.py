@@ -34,6 +34,7 @@ def test_totals_become_rates_and_levels_stay() -> None:
         read_at=510,
         cpus=4,
         cpu_seconds=60,
+        cpu_wait_seconds=1,
         memory_used_bytes=5,
         memory_total_bytes=6,
         disk_read_bytes=1010,
@@ -43,7 +44,7 @@ def test_totals_become_rates_and_levels_stay() -> None:
         storage_used_bytes=8,
         storage_total_bytes=9,
     )
-    assert between(BEFORE, after) == Usage(7, "n1", 25.0, 4, 5, 6, 1, 2, 3, 4, 8, 9)
+    assert between(BEFORE, after) == Usage(7, "n1", 25.0, 4, 5, 6, 1, 2, 3, 4, 8, 9, 2.5)
 
 
 def test_a_removed_device_and_qemus_own_threads_stay_within_the_limits() -> None:

@@ -11,9 +11,16 @@ from msgspec.structs import replace
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
-from blixard.cli.base.values import size_mib
-from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, TenantQuota
+from blixard.cli.base.values import mbit_per_second, mib_per_second, size_mib
+from blixard.model.governing import (
+    LIMITED_SETTINGS,
+    Amounts,
+    BackupAmounts,
+    ExtraAmounts,
+    TenantQuota,
+)
 from blixard.model.syntax.sizes import format_bytes, format_mib
+from blixard.model.vm_fields import BY_NAME
 
 Tenant = Annotated[
     str, typer.Argument(metavar="TENANT", help="Name of the tenant, or '*' for the default quota.")
@@ -30,11 +37,26 @@ def _total(what: str) -> Any:
     )
 
 
+def _default(flag: str, metavar: str = "N", **arguments: Any) -> Any:
+    text = f"The --{flag} of a new VM that does not set it. 0 means no default."
+    return typer.Option(metavar=metavar, help=text, **arguments)
+
+
+def _highest(flag: str, metavar: str = "N", unset: str = "no maximum", **arguments: Any) -> Any:
+    text = f"The highest --{flag} of each VM. 0 means {unset}."
+    return typer.Option(metavar=metavar, help=text, **arguments)
+
+
 @command(
     "quota set",
     option_groups={
         "Limit options": "--vms --vcpus --memory --disk --images --backups --backup-size "
-        "--image-size --saved-memory --devices"
+        "--image-size --saved-memory --devices",
+        "Options for each VM": " ".join(
+            f"--{bound}-{BY_NAME[name].flag_name}"
+            for name in LIMITED_SETTINGS
+            for bound in ("default", "max")
+        ),
     },
 )
 async def set_(
@@ -50,6 +72,26 @@ async def set_(
     image_size: Annotated[int | None, _total("size of the image files")] = None,
     saved_memory: Annotated[int | None, _total("guest memory in snapshots")] = None,
     devices: Annotated[int | None, _count("host devices")] = None,
+    default_cpu_weight: Annotated[int | None, _default("cpu-weight")] = None,
+    max_cpu_weight: Annotated[
+        int | None, _highest("cpu-weight", unset="the default weight, and at least 100")
+    ] = None,
+    default_cpu_limit: Annotated[float | None, _default("cpu-limit")] = None,
+    max_cpu_limit: Annotated[float | None, _highest("cpu-limit")] = None,
+    default_disk_rate_limit: Annotated[
+        int | None, _default("disk-rate-limit", "SIZE", parser=mib_per_second)
+    ] = None,
+    max_disk_rate_limit: Annotated[
+        int | None, _highest("disk-rate-limit", "SIZE", parser=mib_per_second)
+    ] = None,
+    default_disk_iops_limit: Annotated[int | None, _default("disk-iops-limit")] = None,
+    max_disk_iops_limit: Annotated[int | None, _highest("disk-iops-limit")] = None,
+    default_network_rate_limit: Annotated[
+        int | None, _default("network-rate-limit", "RATE", parser=mbit_per_second)
+    ] = None,
+    max_network_rate_limit: Annotated[
+        int | None, _highest("network-rate-limit", "RATE", parser=mbit_per_second)
+    ] = None,
 ) -> None:
     """Set a tenant's resource limits.
 
@@ -59,11 +101,24 @@ async def set_(
 
     Examples:
         blixard quota set acme --vms 20 --vcpus 64 --memory 256GiB --disk 2TiB
+        blixard quota set acme --max-cpu-limit 4 --default-disk-iops-limit 2000
     """
     changes = _given(vms=vms, vcpus=vcpus, memory_mib=memory, disk_mib=disk, images=images)
     backup_changes = _given(backups=backups, backup_mib=backup_size)
     extra_changes = _given(image_mib=image_size, saved_memory_mib=saved_memory, devices=devices)
-    if not (changes or backup_changes or extra_changes):
+    vm_changes = _given(
+        default_cpu_weight=default_cpu_weight,
+        max_cpu_weight=max_cpu_weight,
+        default_cpu_limit=default_cpu_limit,
+        max_cpu_limit=max_cpu_limit,
+        default_disk_limit_mib_per_second=default_disk_rate_limit,
+        max_disk_limit_mib_per_second=max_disk_rate_limit,
+        default_disk_limit_iops=default_disk_iops_limit,
+        max_disk_limit_iops=max_disk_iops_limit,
+        default_network_limit_mbit_per_second=default_network_rate_limit,
+        max_network_limit_mbit_per_second=max_network_rate_limit,
+    )
+    if not (changes or backup_changes or extra_changes or vm_changes):
         raise typer.BadParameter(
             "give at least one limit", param_hint="--vms, --vcpus, --memory ..."
         )
@@ -73,6 +128,7 @@ async def set_(
         replace(quota.limits, **changes),
         backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
         extra_limits=replace(quota.extra_limits, **extra_changes) if extra_changes else None,
+        vm_limits=replace(quota.vm_limits, **vm_changes) if vm_changes else None,
     )
     session.show_result(
         reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}"
@@ -115,7 +171,7 @@ async def remove(session: Session, tenant: Tenant) -> None:
     session.show_result({"tenant": tenant}, f"the quota of {tenant} is removed")
 
 
-def _given(**limits: int | None) -> dict[str, int]:
+def _given(**limits: float | None) -> dict[str, float]:
     return {name: value for name, value in limits.items() if value is not None}
 
 
@@ -130,7 +186,17 @@ def _table(quotas: Sequence[TenantQuota]) -> str:
         headers += ["IMAGE SIZE", "SAVED MEMORY", "DEVICES"]
         for row, quota in zip(rows, quotas, strict=True):
             row.extend(_usage_cells(quota.extra_used, quota.extra_limits))
-    return table(headers, rows)
+    return table(headers, rows) + _vm_limits_table(quotas)
+
+
+def _vm_limits_table(quotas: Sequence[TenantQuota]) -> str:
+    rows = []
+    for quota in quotas:
+        for field in (BY_NAME[name] for name in LIMITED_SETTINGS):
+            values = [getattr(quota.vm_limits, f"{b}_{field.name}") for b in ("default", "max")]
+            cells = [f"{value} {field.unit}".rstrip() if value else "" for value in values]
+            rows += [[quota.tenant, field.flag_name, *cells]] if any(values) else []
+    return "\n" + table(["TENANT", "EACH VM", "DEFAULT", "MAXIMUM"], rows) if rows else ""
 
 
 def _usage_cells(

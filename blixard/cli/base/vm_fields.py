@@ -63,7 +63,12 @@ _KIND_ARGUMENTS: dict[Kind, dict[str, Any]] = {
     Kind.BOOT_DEVICE: {"metavar": "DEVICE"},
     Kind.DEVICE_CLASS: {"metavar": "CLASS"},
 }
-_METAVARS = {FieldType.STRING: "TEXT", FieldType.INTEGER: "N", FieldType.NAME_LIST: "NAME"}
+_METAVARS = {
+    FieldType.STRING: "TEXT",
+    FieldType.INTEGER: "N",
+    FieldType.NUMBER: "N",
+    FieldType.NAME_LIST: "NAME",
+}
 _BY_PARAMETER = {field.flag_name.replace("-", "_"): field for field in SETTINGS}
 _OTHER_FLAGS = {
     Group.IDENTITY: "--name --label --labels --add-label --remove-label --no-labels --tenant "

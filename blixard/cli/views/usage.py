@@ -16,9 +16,12 @@ def format_usage(reply: ListUsageReply) -> str:
         (host.node, *_cells(host), _share(host.storage_used_bytes, host.storage_total_bytes))
         for host in reply.hosts
     ]
-    vm_rows = [(vm.name, vm.usage.node, *_cells(vm.usage)) for vm in reply.vms]
+    vm_rows = [
+        (vm.name, vm.usage.node, *_cells(vm.usage), f"{vm.usage.cpu_wait_percent:.0f}%")
+        for vm in reply.vms
+    ]
     hosts = table(("NODE", *_HEADERS, "STORAGE"), host_rows) + "\n" if host_rows else ""
-    vms = table(("VM", "NODE", *_HEADERS), vm_rows) if vm_rows else _NO_VMS
+    vms = table(("VM", "NODE", *_HEADERS, "CPU WAIT"), vm_rows) if vm_rows else _NO_VMS
     omitted = reply.total_vms - len(reply.vms)
     return hosts + vms + (f" and {omitted} more; --limit 0 shows all\n" if omitted else "")
 

@@ -8,7 +8,14 @@ from collections.abc import Sequence
 from blixard.client.calls.base import Calls, present
 from blixard.model import requests as r
 from blixard.model.cluster import Role, Token
-from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, Policy, TenantQuota
+from blixard.model.governing import (
+    Amounts,
+    BackupAmounts,
+    ExtraAmounts,
+    Policy,
+    TenantQuota,
+    VmLimits,
+)
 from blixard.model.requests import policies as g
 from blixard.security import tokens
 
@@ -141,16 +148,17 @@ class AccessCalls(Calls):
         *,
         backup_limits: BackupAmounts | None = None,
         extra_limits: ExtraAmounts | None = None,
+        vm_limits: VmLimits | None = None,
         expect_revision: int = 0,
     ) -> g.TenantQuotaReply:
         """Replace a tenant's limits, where 0 means unlimited.
 
-        Without `backup_limits` or `extra_limits`, those limits are unchanged.
+        Without `backup_limits`, `extra_limits` or `vm_limits`, those limits are unchanged.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = g.SetTenantQuotaRequest(
-            tenant, limits, backup_limits, expect_revision, extra_limits
+            tenant, limits, backup_limits, expect_revision, extra_limits, vm_limits
         )
         return await self._unary(request, g.TenantQuotaReply)
 

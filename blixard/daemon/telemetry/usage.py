@@ -26,16 +26,17 @@ async def update_usage_metrics(
     metrics.set(
         asdict(counters[HOST]) if counters else None,
         {
-            (vm.name, vm.owner): asdict(reading) | _io_limits(vm.spec)
+            (vm.name, vm.owner): asdict(reading) | _limits(vm.spec)
             for uuid, reading in counters.items()
             if (vm := state.vms.get(uuid)) is not None and vm.node == local_node
         },
     )
 
 
-def _io_limits(spec: VmSpec) -> dict[str, int]:
+def _limits(spec: VmSpec) -> dict[str, float]:
     """Return the limits that a VM has, in the units of the usage counters."""
     limits = {
+        "cpu_limit": spec.cpu_limit,
         "disk_limit_bytes_per_second": spec.disk_limit_mib_per_second * MIB,
         "disk_limit_operations_per_second": spec.disk_limit_iops,
         "network_limit_bytes_per_second": spec.network_limit_mbit_per_second * _BYTES_PER_MBIT,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from blixard.hypervisor.contract.cpu import CpuShare
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model.device import DeviceAssignment
 from blixard.model.hardware import (
@@ -184,6 +185,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     hardware_revision: int = 0
     layout: MachineLayout = MachineLayout()
     devices: tuple[DeviceAssignment, ...] = ()
+    cpu_share: CpuShare = CpuShare()
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

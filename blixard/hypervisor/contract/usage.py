@@ -13,12 +13,15 @@ class UsageCounters(msgspec.Struct, frozen=True, kw_only=True):
     :param started_at: when the guest or host started. If this value changes, the totals have
         restarted from zero.
     :param read_at: when the counters were read. Both times are seconds on the same monotonic clock.
+    :param cpu_wait_seconds: how long a guest's vCPUs were ready to run but had no host CPU, summed
+        over the vCPUs. 0 for a host.
     """
 
     started_at: float = 0.0
     read_at: float = 0.0
     cpus: int = 0
     cpu_seconds: float = 0.0
+    cpu_wait_seconds: float = 0.0
     memory_used_bytes: int = 0
     memory_total_bytes: int = 0
     disk_read_bytes: int = 0

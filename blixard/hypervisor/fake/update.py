@@ -18,6 +18,7 @@ def apply_live_changes(booted: Domain, desired: Domain) -> Domain:
         cdrom=desired.cdrom,
         drivers=desired.drivers,
         io_limits=desired.io_limits,
+        cpu_share=desired.cpu_share,
     )
 
 

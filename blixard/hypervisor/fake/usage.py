@@ -53,6 +53,7 @@ def _advance(before: UsageCounters, record: DomainRecord, now: float) -> UsageCo
         read_at=now,
         cpus=domain.vcpus,
         cpu_seconds=before.cpu_seconds + _load(domain.uuid, "cpu") * domain.vcpus * seconds,
+        cpu_wait_seconds=before.cpu_wait_seconds + _load(domain.uuid, "cpu") ** 3 * seconds / 10,
         memory_used_bytes=int(memory_bytes * (0.5 + 0.3 * _load(domain.uuid, "memory"))),
         memory_total_bytes=memory_bytes,
         disk_read_bytes=before.disk_read_bytes + transferred("read", 60),

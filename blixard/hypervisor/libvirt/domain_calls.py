@@ -19,6 +19,7 @@ from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import lookup, names, tpm_state
+from blixard.hypervisor.libvirt.domain.cpu_share import is_cgroup_v1
 from blixard.hypervisor.libvirt.domain.disk_tuning import with_cache_modes
 from blixard.hypervisor.libvirt.domain.hotplug import update
 from blixard.hypervisor.libvirt.domain.live_merge import with_live_overlays
@@ -66,7 +67,12 @@ class DomainCalls:
         async with prepare_storage(domain, self.client.storage.create_root_disk):
             await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
             xml = domain_xml(
-                domain, self.accelerator, CacheMode.NONE, self.client.owner, self.networks
+                domain,
+                self.accelerator,
+                CacheMode.NONE,
+                self.client.owner,
+                self.networks,
+                is_cgroup_v1=is_cgroup_v1(),
             )
             xml = await asyncio.to_thread(with_cache_modes, xml, domain)
             xml = await asyncio.to_thread(with_live_overlays, xml, domain)

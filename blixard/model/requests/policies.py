@@ -10,6 +10,7 @@ from blixard.model.governing import (
     Policy,
     TenantQuota,
     TenantResource,
+    VmLimits,
 )
 
 
@@ -55,7 +56,7 @@ class CheckPolicyReply(Value, frozen=True):
 class SetTenantQuotaRequest(Value, frozen=True):
     """`limits` replace the current limits; 0 means unlimited.
 
-    Without `backup_limits` or `extra_limits`, those limits are unchanged.
+    Without `backup_limits`, `extra_limits` or `vm_limits`, those limits are unchanged.
     """
 
     tenant: str = ""
@@ -63,6 +64,7 @@ class SetTenantQuotaRequest(Value, frozen=True):
     backup_limits: BackupAmounts | None = None
     expect_revision: int = 0
     extra_limits: ExtraAmounts | None = None
+    vm_limits: VmLimits | None = None
 
 
 class GetTenantQuotaRequest(Value, frozen=True):

@@ -57,7 +57,8 @@ class Usage(Value, frozen=True):
 
     `node` took the samples. `cpu_percent` is 100 if all `cpus` were busy. A VM's
     `memory_used_bytes` is the host memory that the VM occupies. The storage fields describe the
-    file system of a host's data directory, and are 0 for a VM.
+    file system of a host's data directory, and are 0 for a VM. `cpu_wait_percent` is the share of
+    the time in which a VM's virtual CPUs waited for a host CPU, and is 0 for a host.
     """
 
     at_ms: int = 0
@@ -72,6 +73,7 @@ class Usage(Value, frozen=True):
     network_transmit_bytes_per_second: int = 0
     storage_used_bytes: int = 0
     storage_total_bytes: int = 0
+    cpu_wait_percent: float = 0.0
 
 
 class VmUsage(Value, frozen=True):

@@ -13,6 +13,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Any
 
+from blixard.model import cpu
 from blixard.model.audit import CALLER_MAX
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.forward import FORWARDS
@@ -555,6 +556,9 @@ def _field_rule(row: Field) -> Rule:
     if row.type is FieldType.INTEGER:
         limits = {"minimum": row.minimum, "maximum": row.maximum}
         return Rule(partial(_check_integer, row), or_empty(limits, 0) if row.minimum else limits)
+    if row.type is FieldType.NUMBER:
+        bounds = {"minimum": cpu.LIMIT_MIN, "maximum": row.maximum}
+        return Rule(partial(cpu.check_limit, row.maximum), or_empty(bounds, 0))
     if row.type in {FieldType.CHOICE, FieldType.BOOLEAN}:
         return NO_RULE  # JSON and protobuf decoding already reject other values
     if row.kind is Kind.NOTES:

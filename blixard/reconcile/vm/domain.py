@@ -21,6 +21,7 @@ from blixard.hypervisor.contract.backend import (
     Overlay,
     Seed,
 )
+from blixard.hypervisor.contract.cpu import CpuShare
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
@@ -104,6 +105,7 @@ def build_domain(
         boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
         cpu_model=spec.cpu_model,
         hardware_revision=spec.hardware_revision,
+        cpu_share=CpuShare(weight=spec.cpu_weight, limit=spec.cpu_limit),
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,
             disk_iops=spec.disk_limit_iops,

@@ -13,7 +13,7 @@ from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, VmRecord
 from blixard.model.standby import Protect
-from blixard.model.tenant import stored
+from blixard.model.tenant import DEFAULT, stored
 from blixard.model.vm import DesiredState, Graphics, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
@@ -44,6 +44,7 @@ from blixard.scheduler.vm.image_requirements import (
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
+from blixard.state.access import vm_limits
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
 from blixard.state.pools import disks as pools
@@ -69,7 +70,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
         check_disc_tenants(state, desired.spec, source, desired.tenant)
         if source is None and image is not EMPTY_BASE:
             check_image_tenant(image, desired.spec.image, "spec.image", desired.tenant)
-    spec = _with_defaults(state, desired, image)
+    spec = _within_quota(state, desired, _with_defaults(state, desired, image))
     spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)
     spec_checks.check_network_limit(spec)
@@ -241,6 +242,14 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
         protect=spec.protect.complete() if "protect" in desired.given else Protect(),
     )
+
+
+def _within_quota(state: ClusterState, desired: DesiredVm, spec: VmSpec) -> VmSpec:
+    """Apply the tenant's quota. A copy keeps its source's settings as far as the quota allows."""
+    tenant = desired.tenant or DEFAULT
+    if desired.clone_of or desired.has_saved_spec:
+        return vm_limits.within_maximums(state, tenant, spec)
+    return vm_limits.with_defaults(state, tenant, spec, desired.given)
 
 
 def _hardware_revision(desired: DesiredVm) -> int:

@@ -55,6 +55,7 @@ from blixard.scheduler.vm.tenant_transfer import (
     describe_transfer,
     plan_backup_transfer,
 )
+from blixard.state.access import vm_limits
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.failover import ha_warnings
 from blixard.state.vm import retention
@@ -252,6 +253,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     merged = _merge_spec(state, record, desired)
     owner = record.owner
     new_owner = desired.new_tenant if desired.new_tenant != owner else ""
+    if new_owner:
+        merged = vm_limits.within_maximums(state, new_owner, merged, desired.given)
     check_disc_tenants(state, merged, record, new_owner or owner)
     media = resolve_media(
         state,

@@ -16,6 +16,7 @@ from blixard.model.governing import (
     PolicyRecord,
     QuotaRecord,
     TenantQuota,
+    VmLimits,
 )
 from blixard.model.replicated import commands as c
 from blixard.model.requests import policies as r
@@ -94,6 +95,9 @@ class QuotaService:
             extra_limits = request.extra_limits or quotas.extra_limits(state, request.tenant)
             if extra_limits != ExtraAmounts():
                 quota = replace(quota, extra_limits=extra_limits)
+            vm_limits = request.vm_limits or quotas.vm_limits(state, request.tenant)
+            if vm_limits and vm_limits != VmLimits():
+                quota = replace(quota, vm_limits=vm_limits)
             old = state.quotas.get(request.tenant)
             body = c.PutQuota(quota=quota, before=old if request.expect_revision else UNSET)
             return Decision(body=None if old == quota else body)
@@ -165,6 +169,7 @@ def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
         revision=quota_revision(state, tenant),
         extra_limits=quotas.extra_limits(state, tenant),
         extra_used=extra_quotas.usage(state, tenant),
+        vm_limits=quotas.vm_limits(state, tenant) or VmLimits(),
     )
 
 

@@ -111,6 +111,7 @@ RPCS = (
             "limits": policy_checks.LIMITS,
             "backup_limits": policy_checks.BACKUP_LIMITS,
             "extra_limits": policy_checks.EXTRA_LIMITS,
+            "vm_limits": policy_checks.VM_LIMITS,
         },
     ),
     Rpc(g.GetTenantQuotaRequest, _quotas.get_tenant_quota, _QUOTA),

@@ -17,7 +17,7 @@ import msgspec
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.governing import ExtraAmounts
+from blixard.model.governing import ExtraAmounts, VmLimits
 from blixard.model.image import Placing
 from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
 from blixard.state.access import quotas
@@ -45,7 +45,8 @@ def quota_revision(state: ClusterState, tenant: str) -> int:
     limits = quotas.limits(state, tenant, state.level)
     # Unset extra limits are left out, as in 0.19.0: all nodes must compute the same revision.
     extra = {quotas.extra_limits(state, tenant)} - {ExtraAmounts()}
-    return content_revision(limits, quotas.backup_limits(state, tenant), *extra)
+    per_vm = {quotas.vm_limits(state, tenant)} - {None, VmLimits()}
+    return content_revision(limits, quotas.backup_limits(state, tenant), *extra, *per_vm)
 
 
 def image_revision(placing: Placing) -> int:

@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct
 
 from blixard.model.drill import DrillSchedule
 from blixard.model.forward import LOOPBACK, Forward
-from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, QuotaRecord
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, QuotaRecord, VmLimits
 from blixard.model.hardware import NEWEST_REVISION
 from blixard.model.image import ImageFormat, Placing
 from blixard.model.offsite import EVERY_SECONDS_DEFAULT, OffsiteCopySpec
@@ -69,6 +69,15 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
     (BackupAmounts, "backup_mib"): ("backup_size", size),
     (ExtraAmounts, "image_mib"): ("image_size", size),
     (ExtraAmounts, "saved_memory_mib"): ("saved_memory", size),
+    (VmLimits, "default_disk_limit_mib_per_second"): ("default_disk_rate_limit", "{}MiB/s".format),
+    (VmLimits, "max_disk_limit_mib_per_second"): ("max_disk_rate_limit", "{}MiB/s".format),
+    (VmLimits, "default_disk_limit_iops"): ("default_disk_iops_limit", _plain),
+    (VmLimits, "max_disk_limit_iops"): ("max_disk_iops_limit", _plain),
+    (VmLimits, "default_network_limit_mbit_per_second"): (
+        "default_network_rate_limit",
+        "{}Mbit/s".format,
+    ),
+    (VmLimits, "max_network_limit_mbit_per_second"): ("max_network_rate_limit", "{}Mbit/s".format),
     (BackupScheduleSpec, "all_vms"): ("all", _plain),
     (BackupScheduleSpec, "every_seconds"): ("every", duration),
     (OffsiteCopySpec, "every_seconds"): ("every", duration),
@@ -182,6 +191,8 @@ def quota_options(quota: QuotaRecord) -> Options:
         limits |= spec_options(quota.backup_limits)
     if quota.extra_limits is not UNSET:
         limits |= spec_options(quota.extra_limits)
+    if quota.vm_limits is not UNSET:
+        limits |= spec_options(quota.vm_limits)
     # A quota without limits exempts its tenant from the default quota, and a task without any limit
     # would not create it.
     return {"tenant": quota.tenant, **(limits or {"vms": 0})}

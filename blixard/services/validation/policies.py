@@ -5,12 +5,15 @@ from __future__ import annotations
 from blixard.model.errors import invalid
 from blixard.model.governing import (
     LIMIT_MAX,
+    LIMITED_SETTINGS,
     POLICY_BYTES_MAX,
     Amounts,
     BackupAmounts,
     ExtraAmounts,
+    VmLimits,
 )
 from blixard.model.syntax.rule import Rule, check_fields, or_empty
+from blixard.model.syntax.validate import SPEC
 from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
 
 
@@ -49,3 +52,20 @@ EXTRA_AMOUNTS = dict.fromkeys(ExtraAmounts.__struct_fields__, AMOUNTS["vms"])
 EXTRA_LIMITS = Rule(
     lambda value, field: None if value is None else check_fields(value, EXTRA_AMOUNTS, f"{field}.")
 )
+VM_LIMIT_FIELDS = {
+    f"{bound}_{name}": SPEC[name] for name in LIMITED_SETTINGS for bound in ("default", "max")
+}
+
+
+def _check_vm_limits(limits: VmLimits | None, field: str) -> None:
+    if limits is None:
+        return
+    given = {name: rule for name, rule in VM_LIMIT_FIELDS.items() if getattr(limits, name)}
+    check_fields(limits, given, f"{field}.")
+    for name in LIMITED_SETTINGS:
+        default, maximum = getattr(limits, f"default_{name}"), getattr(limits, f"max_{name}")
+        if default > maximum > 0:
+            raise invalid(f"{field}.default_{name}", f"{default} exceeds the maximum of {maximum}")
+
+
+VM_LIMITS = Rule(_check_vm_limits)

@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.offsite import SetOffsiteCopyRequest
-from blixard.model.requests.policies import SetPolicyRequest
+from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
 from blixard.model.schedule import Retention
 from blixard.model.sparse_json import given_fields
 from blixard.model.vm import VmSpec
@@ -27,7 +27,8 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
-    VmSpec: frozenset({"allow_duplicate_addresses"}),
+    VmSpec: frozenset({"allow_duplicate_addresses", "cpu_weight", "cpu_limit"}),
+    SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),

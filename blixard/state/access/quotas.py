@@ -15,7 +15,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
-from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, ExtraAmounts, QuotaRecord
+from blixard.model.governing import (
+    QUOTAS_MAX,
+    Amounts,
+    BackupAmounts,
+    ExtraAmounts,
+    QuotaRecord,
+    VmLimits,
+)
 from blixard.model.pool import ANY_TENANT
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.deleted_vms import UndeleteVm
@@ -107,6 +114,12 @@ def extra_limits(state: ClusterState, tenant: str) -> ExtraAmounts:
     """Return a tenant's limits for images, saved memory and devices."""
     quota = _effective_quota(state, tenant, state.level)
     return ExtraAmounts() if quota is None else quota.extra_limits or ExtraAmounts()
+
+
+def vm_limits(state: ClusterState, tenant: str) -> VmLimits | None:
+    """Return the limits for each VM of a tenant, or None if no quota applies to the tenant."""
+    quota = _effective_quota(state, tenant, state.level)
+    return None if quota is None else quota.vm_limits or VmLimits()
 
 
 def _effective_quota(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:

@@ -24,7 +24,7 @@ _INDEPENDENT = frozenset(
     {
         *("name", "description", "deletion_protection", "placement", "image_streaming"),
         *("autostart", "autostart_order", "autostart_delay_seconds", "quiesce_backups"),
-        *("disk_limit_mib_per_second", "disk_limit_iops"),
+        *("disk_limit_mib_per_second", "disk_limit_iops", "cpu_weight", "cpu_limit"),
     }
 )
 """The settings whose values are valid with any other settings."""

@@ -19,7 +19,12 @@ from blixard.services.validation.images import IMAGE_RULES, PLACEMENT_FIELDS
 from blixard.services.validation.networks import SPEC as NETWORK
 from blixard.services.validation.offsite import SPEC as OFFSITE_COPY
 from blixard.services.validation.placement import LIMITS
-from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS, EXTRA_AMOUNTS
+from blixard.services.validation.policies import (
+    AMOUNTS,
+    BACKUP_AMOUNTS,
+    EXTRA_AMOUNTS,
+    VM_LIMIT_FIELDS,
+)
 from blixard.services.validation.pools import SPEC as POOL
 from blixard.services.validation.schedules import DRILL, RETENTION
 from blixard.services.validation.schedules import SPEC as SCHEDULE
@@ -52,6 +57,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "Amounts": AMOUNTS,
     "BackupAmounts": BACKUP_AMOUNTS,
     "ExtraAmounts": EXTRA_AMOUNTS,
+    "VmLimits": VM_LIMIT_FIELDS,
     "BackupScheduleSpec": SCHEDULE,
     "OffsiteCopySpec": OFFSITE_COPY,
     "PoolSpec": POOL,

@@ -20,8 +20,9 @@ const RANGES = [
 /**
  * Returns the properties of each chart, and the times at which a VM was first sampled on another host.
  * @param {History} history
+ * @param {boolean} isVm
  */
-function chartsOf(history) {
+function chartsOf(history, isVm) {
   const { times, points } = withGaps(history);
   const marks = history.points
     .filter(({ node }, index) => index > 0 && node !== history.points[index - 1].node)
@@ -35,7 +36,7 @@ function chartsOf(history) {
     return { title, unit, times, series, max, marks };
   };
   const charts = [
-    chart("CPU", "percent", { Used: "cpu_percent" }),
+    chart("CPU", "percent", { Used: "cpu_percent", ...(isVm && { Waiting: "cpu_wait_percent" }) }),
     chart("Memory", "bytes", { Used: "memory_used_bytes" }, history.points.at(-1)?.memory_total_bytes),
     chart("Disk", "bytes_per_second", { Read: "disk_read_bytes_per_second", Written: "disk_write_bytes_per_second" }),
     chart("Network", "bytes_per_second", {
@@ -48,7 +49,7 @@ function chartsOf(history) {
 
 /** @param {{ history: History, isVm: boolean }} props */
 function UsageHistory({ history, isVm }) {
-  const { charts, marks } = useMemo(() => chartsOf(history), [history]);
+  const { charts, marks } = useMemo(() => chartsOf(history, isVm), [history, isVm]);
   const missing = history.missing_nodes.join(", ");
   const lastMark = marks.at(-1);
   return html`

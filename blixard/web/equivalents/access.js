@@ -1,5 +1,6 @@
 // Equivalents of the calls for tokens, quotas and policies.
 
+import { LIMITED_SETTINGS } from "../api/vm-limits.js";
 import { command, duration, nonEmpty, size, task } from "./values.js";
 
 /** @typedef {import("./values.js").Mapping} Mapping */
@@ -20,8 +21,16 @@ function createToken(request) {
   };
 }
 
+/** @param {Record<string, number>} limits */
+function vmLimitOptions(limits) {
+  const settings = LIMITED_SETTINGS.flatMap(({ name, option }) =>
+    ["default", "max"].map((bound) => [`${bound}_${option}`, limits[`${bound}_${name}`] ?? 0]),
+  );
+  return Object.fromEntries(settings);
+}
+
 /** The request replaces all limits, whereas the task keeps those that it omits, so zeros are named too. @type {Mapping} */
-function setQuota({ tenant, limits, backup_limits, extra_limits }) {
+function setQuota({ tenant, limits, backup_limits, extra_limits, vm_limits }) {
   const { vms = 0, vcpus = 0, memory_mib, disk_mib, images = 0 } = limits ?? {};
   const shared = { vms, vcpus, memory: size(memory_mib), disk: size(disk_mib), images };
   const backups = backup_limits ? (backup_limits.backups ?? 0) : undefined;
@@ -31,9 +40,11 @@ function setQuota({ tenant, limits, backup_limits, extra_limits }) {
   const savedMemory = extra_limits ? size(extra_limits.saved_memory_mib) : undefined;
   const options = { backup_size: backupSize, image_size: imageSize, saved_memory: savedMemory };
   const flags = { "backup-size": backupSize, "image-size": imageSize, "saved-memory": savedMemory };
+  const perVm = vm_limits ? vmLimitOptions(vm_limits) : {};
+  const perVmFlags = Object.fromEntries(Object.entries(perVm).map(([option, value]) => [option.replaceAll("_", "-"), value]));
   return {
-    task: task("Set the quota of", tenant, "quota", { tenant, ...shared, backups, devices, ...options }),
-    commands: [command("quota set", [tenant], { ...shared, backups, devices, ...flags })],
+    task: task("Set the quota of", tenant, "quota", { tenant, ...shared, backups, devices, ...options, ...perVm }),
+    commands: [command("quota set", [tenant], { ...shared, backups, devices, ...flags, ...perVmFlags })],
   };
 }
 

@@ -83,6 +83,8 @@ WEB = {
     "cloud_init_seed": "auto",
     "dhcp_identifier": "mac",
     "allow_duplicate_addresses": True,
+    "cpu_weight": 50,
+    "cpu_limit": 0.5,
     "cpu_model": "fake",
     "hardware_revision": 0,
     "video": "none",
@@ -151,6 +153,9 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
     }
     limits = {"vms": 1, "vcpus": 1, "memory": "1.5GiB", "disk": 1025, "images": 5, "backups": 6}
     limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3}
+    per_vm = {"cpu_weight": 200, "cpu_limit": 1.5, "disk_rate_limit": 100}
+    per_vm |= {"disk_iops_limit": 2000, "network_rate_limit": 50}
+    limits |= {f"{bound}_{name}": per_vm[name] for name in per_vm for bound in ("default", "max")}
     paused, directory = {"paused": True}, {"plain_directory": True}
     installed = {"name": "installed", "disk": 1, "memory": 64, "nics": [], "graphics": "none"}
     static = {"network": "lan", "static_addresses": ["192.0.2.9/24"], "gateways": ["192.0.2.1"]}

@@ -92,6 +92,7 @@ def _access(state: ClusterState, secrets: SecretBox) -> Iterator[tuple[Any, ...]
             quota.limits,
             quota.backup_limits or {},
             quota.extra_limits or {},
+            quota.vm_limits or {},
             {"tenant": name},
         )
     for name, policy in state.policies.items():

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,14 +10,11 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model import io_limits
 from blixard.model import requests as r
-from blixard.model.cluster import Role
 from blixard.model.errors import Code
-from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import back_up, expect_error, init, restore
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/vm-settings.md"
 NAT = (NicSpec(network="nat"),)
 SETTINGS: dict[str, Any] = dict(zip(io_limits.FIELDS, (100, 500, 50), strict=True))
 LIMITS = IoLimits(disk_mib_per_second=100, disk_iops=500, network_mbit_per_second=50)
@@ -122,25 +117,3 @@ async def test_limit_needs_a_value_in_range(node: InProcessNode, name: str) -> N
     too_large = await expect_error(node.apply(image="tiny", nics=NAT, **{name: 2**31}))
     assert too_large.code is Code.INVALID_ARGUMENT
     assert too_large.field == f"spec.{name}"
-
-
-async def test_policy_of_the_guide_keeps_a_tenant_from_raising_its_limits(
-    node: InProcessNode,
-) -> None:
-    acme: dict[str, Any] = {"role": Role.ADMIN, "tenants": ("acme",)}
-    await node.upload(b"boot" * 128, name="own", tenant="acme")
-    await node.apply(image="own", tenant="acme", nics=NAT, **SETTINGS)
-    await node.wait("web1", WaitCondition.DEFINED)
-    await init(node)
-    await back_up(node)
-    (policy,) = re.findall(r"```\n(//[^`]*forbid[^`]*)```", GUIDE.read_text())
-    await node.call("PolicyService/SetPolicy", SetPolicyRequest(name="limits", text=policy))
-    for attempt in (
-        lambda: node.apply(update_mask=io_limits.FIELDS, **acme),
-        lambda: node.apply("new", image="own", **acme),
-        lambda: node.apply("clone", clone_of="web1", update_mask=io_limits.FIELDS, **acme),
-        lambda: restore(node, replace=True, **acme),
-    ):
-        assert (await expect_error(attempt())).code is Code.PERMISSION_DENIED
-    assert (await node.apply(state=DesiredState.STARTED, **acme)).changed
-    assert (await node.apply(disk_limit_iops=900)).changed

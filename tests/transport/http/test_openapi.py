@@ -138,6 +138,7 @@ def test_rules_name_fields_that_exist() -> None:
         "Retention",
         "BackupAmounts",
         "ExtraAmounts",
+        "VmLimits",
     }
     assert {cls for cls, _ in RULES} - nested_types <= set(classes)
 

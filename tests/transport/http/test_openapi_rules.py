@@ -13,7 +13,7 @@ from blixard.model.device import DeviceClassSpec
 from blixard.model.drill import DrillSchedule
 from blixard.model.errors import BlixardError
 from blixard.model.forward import Forward
-from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts
+from blixard.model.governing import Amounts, BackupAmounts, ExtraAmounts, VmLimits
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
 from blixard.model.offsite import OffsiteCopySpec
@@ -117,6 +117,7 @@ PARENT_FIELDS = {
     "Amounts": ("SetTenantQuotaRequest", "limits"),
     "BackupAmounts": ("SetTenantQuotaRequest", "backup_limits"),
     "ExtraAmounts": ("SetTenantQuotaRequest", "extra_limits"),
+    "VmLimits": ("SetTenantQuotaRequest", "vm_limits"),
 }
 """The request and field that contain each nested type."""
 UNUSUAL_STRINGS = (
@@ -244,6 +245,7 @@ def string_fields() -> list[tuple[str, str, bool]]:
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, NetworkSpec, Retention),
         BackupAmounts,
         ExtraAmounts,
+        VmLimits,
         DeviceClassSpec,
         DrillSchedule,
         OffsiteCopySpec,

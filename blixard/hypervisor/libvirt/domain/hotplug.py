@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
+from blixard.hypervisor.libvirt.domain.cpu_share import update_cpu_share
 from blixard.hypervisor.libvirt.domain.disks import update_disks
 from blixard.hypervisor.libvirt.domain.io_limits import update_disk_limits, update_network_limit
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
@@ -61,6 +62,7 @@ def update(
             ),
             lambda: update_network_limit(running, domain.io_limits),
             lambda: _resize(running, domain),
+            lambda: update_cpu_share(running, domain.cpu_share),
             lambda: update_disks(running, domain, find_connection),
             lambda: persist_addresses(connect, running),
         )

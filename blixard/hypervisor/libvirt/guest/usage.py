@@ -38,6 +38,7 @@ class _Process(NamedTuple):
     vcpus: int
     memory_mib: int
     tap_devices: tuple[str, ...]
+    vcpu_threads: tuple[str, ...]
 
 
 class GuestProcesses:
@@ -62,6 +63,7 @@ class GuestProcesses:
                 vcpus=observation.vcpus or 0,
                 memory_mib=observation.memory_mib or 0,
                 tap_devices=tap_devices,
+                vcpu_threads=_find_vcpu_threads(observation.pid),
             )
 
     def forget(self, uuid: str) -> None:
@@ -89,6 +91,7 @@ def _read_counters(process: _Process, traffic: dict[str, Traffic]) -> UsageCount
         read_at=time.clock_gettime(time.CLOCK_BOOTTIME),
         cpus=process.vcpus,
         cpu_seconds=(int(stat[_USER_TICKS]) + int(stat[_SYSTEM_TICKS])) / _TICKS_PER_SECOND,
+        cpu_wait_seconds=_read_wait_seconds(process),
         memory_used_bytes=int(stat[_RESIDENT_PAGES]) * _PAGE_BYTES,
         memory_total_bytes=process.memory_mib * MIB,
         disk_read_bytes=read_bytes,
@@ -97,6 +100,26 @@ def _read_counters(process: _Process, traffic: dict[str, Traffic]) -> UsageCount
         network_received_bytes=sum(tap.transmitted for tap in taps),
         network_transmitted_bytes=sum(tap.received for tap in taps),
     )
+
+
+def _find_vcpu_threads(pid: int) -> tuple[str, ...]:
+    """Return the IDs of the threads that QEMU names like ``CPU 0/KVM``."""
+    threads = []
+    for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - pathlib would double the cost
+        with suppress(OSError):  # QEMU's I/O threads come and go
+            if _read_file(f"/proc/{pid}/task/{thread}/comm").startswith((b"CPU ", b"ALL CPUs")):
+                threads.append(thread)
+    return tuple(threads)
+
+
+def _read_wait_seconds(process: _Process) -> float:
+    """Return the vCPUs' time on a run queue, which includes the time that a CPU limit withholds."""
+    nanoseconds = 0
+    for thread in process.vcpu_threads:
+        with suppress(OSError):  # a kernel without scheduler statistics
+            schedstat = _read_file(f"/proc/{process.pid}/task/{thread}/schedstat")
+            nanoseconds += int(schedstat.split()[1])
+    return nanoseconds / 1e9
 
 
 def _read_file(path: str) -> bytes:

@@ -33,6 +33,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
     suppress_errors,
 )
 from blixard.hypervisor.libvirt.definitions import definition_xml, is_qemu_busy
+from blixard.hypervisor.libvirt.domain.cpu_share import limit_on_vcpus_only
 from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
 from blixard.hypervisor.libvirt.domain.lookup import find_managed, look_up, require_managed
 from blixard.hypervisor.libvirt.domain.nvram import write_variables
@@ -89,6 +90,21 @@ def migrate(
     :param disks_sent: see `relocate_domain`.
     """
     domain = require_managed(connect, uuid, owner)
+    with limit_on_vcpus_only(domain):
+        _migrate(domain, limits, layout, sockets, native, find_connection, disks_sent=disks_sent)
+
+
+def _migrate(
+    domain: Any,
+    limits: QemuLimits,
+    layout: TargetLayout,
+    sockets: MigrationSockets,
+    native: NativeEndpoint | None,
+    find_connection: ConnectionLookup,
+    *,
+    disks_sent: bool,
+) -> None:
+    uuid = domain.UUIDString()
     live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
     persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     relocate = partial(relocate_domain, layout=layout, disks_sent=disks_sent)

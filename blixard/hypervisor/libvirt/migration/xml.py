@@ -22,6 +22,7 @@ from blixard.hypervisor.host.layout import (
     is_shared,
 )
 from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.libvirt.xml.cpu_share import remove_weight
 from blixard.hypervisor.libvirt.xml.disks import (
     CDROM,
     DRIVERS,
@@ -167,6 +168,7 @@ def _relocate(root: Element, layout: TargetLayout, *, strict: bool = True) -> No
     mapper = _PathMapper(mark.get("directory", ""), layout.directory)
     mark.set("directory", layout.directory)
     mark.set("owner", layout.owner)
+    remove_weight(root)  # The target applies it again after the move.
     # Remove the security labels. Each host generates its own, and refuses the labels of a security
     # driver that it lacks.
     for label in root.findall("seclabel"):

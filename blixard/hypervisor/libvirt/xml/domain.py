@@ -26,6 +26,7 @@ from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml import root_disk
 from blixard.hypervisor.libvirt.xml.boot import set_boot_order
+from blixard.hypervisor.libvirt.xml.cpu_share import add_cpu_share
 from blixard.hypervisor.libvirt.xml.disks import (
     add_disks,
     add_drives,
@@ -138,6 +139,8 @@ def domain_xml(
     cache: CacheMode,
     owner: str = "",
     networks: NetworkTable = BUILT_IN_ONLY,
+    *,
+    is_cgroup_v1: bool = False,
 ) -> str:
     """Return the persistent definition. Raises INVALID_ARGUMENT for an invalid value."""
     check_domain(domain, networks.names)
@@ -149,6 +152,7 @@ def domain_xml(
     metadata.append(mark)
     machine_xml.add_memory(root, domain)
     machine_xml.add_vcpus(root, domain)
+    add_cpu_share(root, domain.cpu_share, is_cgroup_v1=is_cgroup_v1)
     _add_board(root, domain, accelerator)
     devices = SubElement(root, "devices")
     _add_overlay(devices, domain, cache)

@@ -20,6 +20,7 @@ import { mib, number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { GET_TENANT, TenantDialog } from "./tenant-dialog.js";
+import { describeVmLimits, VmLimitFields } from "./vm-limits.js";
 
 /** @typedef {Schema<"TenantQuota">} Quota */
 
@@ -128,12 +129,19 @@ function SetDialog({ quota, quotas = [], onClose }) {
   const [tenant, setTenant] = useState(quota?.tenant ?? "");
   const [limits, setLimits] = useState(quota?.limits ?? NO_LIMITS);
   const [extraChanges, setExtraChanges] = useState({});
+  const [vmChanges, setVmChanges] = useState({});
   const known = quota ?? quotas.find((other) => other.tenant === tenant);
   const before = { ...NO_LIMITS, ...NO_EXTRA_LIMITS, ...known?.limits, ...known?.extra_limits };
   const extra = { ...NO_EXTRA_LIMITS, ...known?.extra_limits, ...extraChanges };
   const after = { ...limits, ...extra };
-  // A request without extra limits keeps them, so it cannot undo another user's change.
-  const request = Object.keys(extraChanges).length ? { tenant, limits, extra_limits: extra } : { tenant, limits };
+  const perVm = { ...known?.vm_limits, ...vmChanges };
+  // A request without a group of limits keeps them, so it cannot undo another user's change.
+  const request = {
+    tenant,
+    limits,
+    ...(Object.keys(extraChanges).length > 0 && { extra_limits: extra }),
+    ...(Object.keys(vmChanges).length > 0 && { vm_limits: perVm }),
+  };
 
   /** @param {(typeof RESOURCES | typeof EXTRA_RESOURCES)[number]} resource */
   const field = ({ key, label, isSize }) => {
@@ -150,7 +158,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
   return html`<${ChangeDialog} kind="quota.set" title=${quota ? `Set the quota of ${tenantName(tenant)}` : "Set a quota"}
     confirm="Save" method=${SET} request=${tenant ? request : null}
     base=${quota && { spec: quota.limits, revision: quota.revision }}
-    summary=${html`<${Diff} before=${describeLimits(before)} after=${describeLimits(after)} />`}
+    summary=${html`<${Diff} before=${describeLimits(before) + describeVmLimits({ ...known?.vm_limits })} after=${describeLimits(after) + describeVmLimits(perVm)} />`}
     success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
     ${
       !quota &&
@@ -160,6 +168,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
     <div class="form-row">${RESOURCES.filter((resource) => !resource.isSize).map(field)}</div>
     <div class="form-row">${RESOURCES.filter((resource) => resource.isSize).map(field)}</div>
     <div class="form-row">${EXTRA_RESOURCES.map(field)}</div>
+    <${VmLimitFields} limits=${perVm} onChange=${(/** @type {object} */ changed) => setVmChanges((current) => ({ ...current, ...changed }))} />
     <p class="small muted">A tenant that exceeds a new limit keeps its resources, but cannot add more.</p>
   <//>`;
 }

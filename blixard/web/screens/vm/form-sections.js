@@ -76,7 +76,8 @@ function plainControl(props, { name, type, kind, group, label, unit, empty }) {
     <${NumberField}
       ...${bound}
       unit=${unit}
-      placeholder=${group === "io_limits" ? "No limit" : "Default"}
+      step=${type === "number" ? "any" : 1}
+      placeholder=${group === "io_limits" || name === "cpu_limit" ? "No limit" : "Default"}
       value=${props.draft[name] || null}
       onChange=${(/** @type {number | null} */ value) => bound.onChange(value ?? 0)}
     />

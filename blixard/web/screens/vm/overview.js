@@ -79,7 +79,8 @@ function describeSetting(name, value) {
   const { type, choices, unit } = VM_FIELDS[name];
   if (type === "choice") return choices.find((choice) => choice.value === value)?.label ?? words(value);
   if (type === "boolean") return value ? "Yes" : "No";
-  if (type === "integer") return `${number(value)} ${unit}`;
+  if (type === "integer") return `${number(value)} ${unit}`.trim();
+  if (type === "number") return `${value} ${unit}`;
   return type === "name_list" ? value.join(", ") : value;
 }
 

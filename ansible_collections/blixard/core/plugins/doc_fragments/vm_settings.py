@@ -61,6 +61,20 @@ options:
       - C(blixard cluster platform --cpu-models) lists the models.
     type: str
     version_added: 0.14.0
+  cpu_weight:
+    description:
+      - 'Share of CPU time while the host''s CPUs are busy, relative to the other guests: 10 to 10000.
+        0: the normal weight of 100. A change applies to a running guest immediately.'
+      - The default for a new VM is V(0).
+    type: int
+    version_added: 0.20.0
+  cpu_limit:
+    description:
+      - 'Limit for the host CPU time that the VM uses, in CPUs, such as 0.5. 0: no limit. A change applies
+        to a running guest immediately.'
+      - The default for a new VM is V(0.0).
+    type: float
+    version_added: 0.20.0
   image:
     description:
       - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects the

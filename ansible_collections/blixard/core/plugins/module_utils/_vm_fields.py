@@ -61,6 +61,8 @@ SPEC_FIELDS = {
     'cloud_init_seed': 'cloud_init_seed',
     'dhcp_identifier': 'dhcp_identifier',
     'allow_duplicate_addresses': 'allow_duplicate_addresses',
+    'cpu_weight': 'cpu_weight',
+    'cpu_limit': 'cpu_limit',
 }
 """Option of blixard_vm -> field of VmSpec."""
 

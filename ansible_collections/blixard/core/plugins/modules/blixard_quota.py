@@ -62,6 +62,57 @@ options:
     description: Number of host devices, including those of stopped VMs.
     type: int
     version_added: "0.18.0"
+  default_cpu_weight:
+    description: >-
+      The O(blixard.core.blixard_vm#module:cpu_weight) of a new VM that does not set it.
+    type: int
+    version_added: "0.20.0"
+  max_cpu_weight:
+    description: >-
+      The highest O(blixard.core.blixard_vm#module:cpu_weight) of each VM.
+      V(0) means O(default_cpu_weight), and at least 100.
+    type: int
+    version_added: "0.20.0"
+  default_cpu_limit:
+    description: >-
+      The O(blixard.core.blixard_vm#module:cpu_limit) of a new VM that does not set it, in CPUs.
+    type: float
+    version_added: "0.20.0"
+  max_cpu_limit:
+    description: >-
+      The highest O(blixard.core.blixard_vm#module:cpu_limit) of each VM, in CPUs.
+    type: float
+    version_added: "0.20.0"
+  default_disk_rate_limit:
+    description: >-
+      The O(blixard.core.blixard_vm#module:disk_rate_limit) of a new VM that does not set it, in MiB per second or with a unit.
+    type: str
+    version_added: "0.20.0"
+  max_disk_rate_limit:
+    description: >-
+      The highest O(blixard.core.blixard_vm#module:disk_rate_limit) of each VM, in MiB per second or with a unit.
+    type: str
+    version_added: "0.20.0"
+  default_disk_iops_limit:
+    description: >-
+      The O(blixard.core.blixard_vm#module:disk_iops_limit) of a new VM that does not set it.
+    type: int
+    version_added: "0.20.0"
+  max_disk_iops_limit:
+    description: >-
+      The highest O(blixard.core.blixard_vm#module:disk_iops_limit) of each VM.
+    type: int
+    version_added: "0.20.0"
+  default_network_rate_limit:
+    description: >-
+      The O(blixard.core.blixard_vm#module:network_rate_limit) of a new VM that does not set it, in Mbit per second or with a unit.
+    type: str
+    version_added: "0.20.0"
+  max_network_rate_limit:
+    description: >-
+      The highest O(blixard.core.blixard_vm#module:network_rate_limit) of each VM, in Mbit per second or with a unit.
+    type: str
+    version_added: "0.20.0"
 attributes:
   check_mode:
     support: full
@@ -120,6 +171,11 @@ quota:
       description: The tenant's usage, with the same keys as RV(quota.extra_limits).
       type: dict
       version_added: "0.18.0"
+    vm_limits:
+      description: The default and the highest settings of each VM, named after the fields of the API.
+      type: dict
+      sample: {default_cpu_weight: 0, max_cpu_weight: 200, max_cpu_limit: 4.0}
+      version_added: "0.20.0"
     backup_limits:
       description: The limits for each backup store.
       type: dict

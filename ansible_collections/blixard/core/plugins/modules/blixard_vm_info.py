@@ -107,6 +107,7 @@ vms:
         memory_total_bytes: 1073741824
         disk_read_bytes_per_second: 0
         disk_write_bytes_per_second: 40960
+        cpu_wait_percent: 0.4
         network_receive_bytes_per_second: 1830
         network_transmit_bytes_per_second: 96214
         storage_used_bytes: 0

@@ -50,6 +50,7 @@ _VM = {
     **_TENANT,
     **_refuse("the traffic of a new VM is not filtered", "security_groups"),
     **_warn("a new VM has no such limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit"),
+    **_warn("a new VM gets the default of its tenant", "cpu_weight", "cpu_limit"),
     **_warn("a new VM has no placement rules", "placement"),
     **_below("placement", _warn("the VM has no such rule", "apart", "together", "node_labels")),
     **_warn("the interface is on the network user, which allows outgoing connections", "nics.network"),
@@ -133,6 +134,9 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         "this limit is not set",
         *("vms", "vcpus", "memory", "disk", "images", "backups", "backup_size"),
         *("image_size", "saved_memory", "devices"),
+        *("default_cpu_weight", "max_cpu_weight", "default_cpu_limit", "max_cpu_limit"),
+        *("default_disk_rate_limit", "max_disk_rate_limit", "default_disk_iops_limit", "max_disk_iops_limit"),
+        *("default_network_rate_limit", "max_network_rate_limit"),
     ),
     "QUOTA_INFO": _filters("tenant"),
     "SECURITY_GROUP": {

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.governing import Amounts
+from blixard.model.governing import Amounts, VmLimits
 from blixard.model.network import NetworkSpec
 from blixard.model.replicated.members import MemberRole
 from blixard.model.security_group import SecurityGroupSpec
@@ -39,7 +39,8 @@ def _temporarily(actor: Actor, change: Callable[[], object], undo: Callable[[], 
 @step(0.3, "SetTenantQuota", "RemoveTenantQuota")
 def limit_tenant(actor: Actor) -> None:
     admin, tenant = actor.admin, actor.pick(TENANTS)
-    limit = partial(admin.set_quota, tenant, Amounts(vms=2, disk_mib=6))
+    per_vm = VmLimits(default_cpu_weight=50, max_cpu_limit=1.0)
+    limit = partial(admin.set_quota, tenant, Amounts(vms=2, disk_mib=6), vm_limits=per_vm)
     _temporarily(actor, limit, partial(admin.remove_quota, tenant))
 
 

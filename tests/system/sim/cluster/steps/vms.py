@@ -103,6 +103,11 @@ def change_devices(actor: Actor) -> None:
 
 
 @step(1, "UpdateVm")
+def change_cpu_share(actor: Actor) -> None:
+    _update(actor, cpu_weight=actor.pick((0, 50, 400)), cpu_limit=actor.pick((0.0, 0.5)))
+
+
+@step(1, "UpdateVm")
 def change_protection(actor: Actor) -> None:
     _update(actor, deletion_protection=actor.chance(0.15))
 

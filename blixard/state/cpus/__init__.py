@@ -1,0 +1,1 @@
+"""Rules for the CPU settings of VMs. Start with `assignments`."""
