@@ -550,6 +550,10 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
             form="fake_device",
         ),
     ] = ()
+    fake_cores: Annotated[
+        int,
+        _meta("Cores that the fake backend simulates for dedicated CPUs.", ge=0, le=1024),
+    ] = 0
     libvirt_uri: Annotated[str, _meta("libvirt connection URI.", form="uri")] = "qemu:///system"
     accelerator: Annotated[
         Literal["auto", "kvm", "tcg"],

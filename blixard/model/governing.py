@@ -73,6 +73,8 @@ class VmLimits(Value, frozen=True):
 
     Each field is named after a field of `VmSpec`. Without `max_cpu_weight`, the highest weight is
     the default weight, and at least the normal weight of 100.
+
+    `dedicated_cpus` is the number of dedicated CPUs of all VMs together, and 0 allows none.
     """
 
     default_cpu_weight: int = 0
@@ -85,6 +87,7 @@ class VmLimits(Value, frozen=True):
     max_disk_limit_iops: int = 0
     default_network_limit_mbit_per_second: int = 0
     max_network_limit_mbit_per_second: int = 0
+    dedicated_cpus: int = 0
 
 
 LIMITED_SETTINGS = tuple(
@@ -122,6 +125,7 @@ class TenantQuota(Value, frozen=True):
     extra_limits: ExtraAmounts = ExtraAmounts()
     extra_used: ExtraAmounts = ExtraAmounts()
     vm_limits: VmLimits = VmLimits()
+    dedicated_cpus_used: int = 0
 
 
 class TenantResource(Value, frozen=True):

@@ -273,6 +273,7 @@ class VmSpec(Value, frozen=True):
     allow_duplicate_addresses: bool = False
     cpu_weight: int = 0
     cpu_limit: float = 0.0
+    dedicated_cpus: bool = False
 
     def has_seed(self, *, has_user_data: bool) -> bool:
         """Return whether the guest sees a seed. A stored spec does not contain its user-data."""

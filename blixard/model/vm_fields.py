@@ -1226,6 +1226,25 @@ FIELDS: tuple[Field, ...] = (
         takes_effect=_CPU_EFFECT,
         label="CPU limit",
     ),
+    Field(
+        name="dedicated_cpus",
+        field_class=FieldClass.POLICY,
+        type=FieldType.BOOLEAN,
+        help=(
+            "Give each virtual CPU a whole host core that no other guest uses, and keep the "
+            "memory on the NUMA node of those cores. Clones do not inherit this."
+        ),
+        example="true",
+        change=Change.REBOOT,
+        default=False,
+        group=Group.CPU_AND_MEMORY,
+        version_added="0.20.0",
+        takes_effect=(
+            "the cores immediately, and the placement of the memory at the next start; see "
+            "[dedicated CPUs](vm-settings.md#dedicated-cpus)"
+        ),
+        label="Dedicated CPUs",
+    ),
 )
 
 BY_NAME: dict[str, Field] = {field.name: field for field in FIELDS}

@@ -25,6 +25,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus import assignments as cpu_assignments
 from blixard.state.devices import assignments as device_assignments
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import copied_share, local_pools_of
@@ -119,6 +120,7 @@ def with_vm_on(
     for disk in vm.spec.disks:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=node))
     state = vm_table.put(replace(state, volumes=volumes), placed)
+    state = cpu_assignments.assign(state, vm.uuid, vm)
     return device_assignments.assign(state, vm.uuid, vm)
 
 

@@ -107,7 +107,7 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
         extra_quotas.check(state, after, command.body)  # Earlier levels have no such limits.
         if command.level >= RELEASE_0_20_LEVEL:
             vm_limits.check(state, after, command.body)
-            after = cpu_assignments.update(state, after)
+            after = cpu_assignments.update(state, after, command)
         if command.level >= DEVICES_LEVEL:
             after = device_assignments.update(state, after, command)
         if command.level >= PLACEMENT_LEVEL:

@@ -18,6 +18,7 @@ from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.balancing import BalancingRecord
+from blixard.model.cpu import Topology
 from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
@@ -92,6 +93,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `vms_by_volume`: see :mod:`blixard.state.indexes.volumes`.
     - `armed_by_node`: the UUIDs of each node's armed VMs.
     - `device_users_by_node`: the UUIDs of each node's VMs that have host devices.
+    - `core_users_by_node`: the UUIDs of the VMs that hold dedicated cores on each node.
     - `replicas_by_node`: the UUIDs of the VMs that have a replica on each node.
     - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
     - `loads`: the CPUs and memory that guests use on each node.
@@ -121,6 +123,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     the retention for later deletions. No UUID is in both `vms` and `deleted_vms`.
     `host_shutdowns` holds the members that have announced a host shutdown, and have not returned.
     `devices` holds the PCI and USB devices by node, and `device_classes` the classes by name.
+    `cpu_topologies` holds the NUMA nodes and cores by node.
     `catch_up` and `record_origins` exist after a recovery: see :mod:`blixard.state.recovery`.
     `incarnation` is the latest incarnation that a recovery or a command has started, or 0.
     `history_gaps` are the parts of the log that recoveries have dropped. `backup_position` is set
@@ -139,6 +142,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vms_by_volume: HashTrieMap[str, tuple[str, ...]] = HashTrieMap()
     armed_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     device_users_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    core_users_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     replicas_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     images: HashTrieMap[str, ImageRecord] = HashTrieMap()
     tokens: HashTrieMap[str, TokenRecord] = HashTrieMap()
@@ -199,6 +203,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     history_gaps: tuple[HistoryGap, ...] = ()
     backup_position: DataVersion = UNVERSIONED
     devices: HashTrieMap[str, tuple[HostDevice, ...]] = HashTrieMap()
+    cpu_topologies: HashTrieMap[str, Topology] = HashTrieMap()
     device_classes: HashTrieMap[str, DeviceClassRecord] = HashTrieMap()
 
     @property

@@ -17,6 +17,7 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.balancing import BalancingRecord
 from blixard.model.base import Value
+from blixard.model.cpu import Topology
 from blixard.model.data_version import UNVERSIONED, DataVersion, HistoryGap
 from blixard.model.device import HostDevice
 from blixard.model.drill import DrillHistory
@@ -134,6 +135,7 @@ class Snapshot(Value, frozen=True):
     history_gaps: tuple[HistoryGap, ...] | UnsetType = UNSET
     backup_position: DataVersion | UnsetType = UNSET
     devices: dict[str, tuple[HostDevice, ...]] | UnsetType = UNSET
+    cpu_topologies: dict[str, Topology] | UnsetType = UNSET
     device_classes: dict[str, DeviceClassRecord] | UnsetType = UNSET
 
 
@@ -246,6 +248,7 @@ def _tables(state: ClusterState) -> dict[str, object]:
             if state.backup_position == UNVERSIONED
             else state.backup_position,
             devices=dict(state.devices.items()) or UNSET,
+            cpu_topologies=dict(state.cpu_topologies.items()) or UNSET,
             device_classes=dict(state.device_classes.items()) or UNSET,
         )
     )
@@ -361,6 +364,7 @@ def decode(data: bytes) -> ClusterState:
         history_gaps=snapshot.history_gaps or (),
         backup_position=snapshot.backup_position or UNVERSIONED,
         devices=HashTrieMap(snapshot.devices or {}),
+        cpu_topologies=HashTrieMap(snapshot.cpu_topologies or {}),
         device_classes=HashTrieMap(snapshot.device_classes or {}),
     )
     return vm_table.with_all_vms(state, snapshot.vms)

@@ -22,6 +22,7 @@ from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.catch_up import CatchUp, FinishScan
 from blixard.model.replicated.ceph_clients import InvalidateCephClients, RecordCephClients
+from blixard.model.replicated.cpus import ReportCpuTopology
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
@@ -67,6 +68,7 @@ from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import coverage, imports, live_copies, offsite, restores, schedules
 from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus import inventory as cpu_inventory
 from blixard.state.devices import records as devices
 from blixard.state.ha import arming, bmcs, leases, waits
 from blixard.state.images import boot_traces, replicas
@@ -667,6 +669,7 @@ COMMANDS: Mapping[type, CommandSpec] = {
         audit_descriptions.deletion_fields,
     ),
     ReportDevices: CommandSpec(devices.report, ""),
+    ReportCpuTopology: CommandSpec(cpu_inventory.report, ""),
     PutSecurityGroup: CommandSpec(
         security_groups.put,
         "security-group/{0.spec.name}",

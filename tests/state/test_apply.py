@@ -436,6 +436,7 @@ def test_snapshot_holds_every_table() -> None:
             "memory_usage",
             "failover_demand",
             "device_users_by_node",
+            "core_users_by_node",
         ),
         *("armed_by_node", "vms_by_volume", "replicas_by_node", "result_order", "vm_writes"),
     }

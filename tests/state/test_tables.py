@@ -89,7 +89,7 @@ TABLES = {
 INTERNAL = {
     "indexes of the VMs": "vm_writes vm_names vms_by_node vms_by_volume armed_by_node "
     "replicas_by_node macs addresses clones loads groups memory_usage failover_demand "
-    "device_users_by_node",
+    "device_users_by_node core_users_by_node",
     "results for retries": "results result_order result_window_ms evicted_ms forgotten_age_ms",
     "identity and counters": "cluster_id level clock_ms age_ms last_network_number",
     "the catch-up": "catch_up record_origins",

@@ -51,7 +51,7 @@ def _highest(flag: str, metavar: str = "N", unset: str = "no maximum", **argumen
     "quota set",
     option_groups={
         "Limit options": "--vms --vcpus --memory --disk --images --backups --backup-size "
-        "--image-size --saved-memory --devices",
+        "--image-size --saved-memory --devices --dedicated-cpus",
         "Options for each VM": " ".join(
             f"--{bound}-{BY_NAME[name].flag_name}"
             for name in LIMITED_SETTINGS
@@ -72,6 +72,10 @@ async def set_(
     image_size: Annotated[int | None, _total("size of the image files")] = None,
     saved_memory: Annotated[int | None, _total("guest memory in snapshots")] = None,
     devices: Annotated[int | None, _count("host devices")] = None,
+    dedicated_cpus: Annotated[
+        int | None,
+        typer.Option(min=0, metavar="N", help="Maximum number of dedicated CPUs. 0 allows none."),
+    ] = None,
     default_cpu_weight: Annotated[int | None, _default("cpu-weight")] = None,
     max_cpu_weight: Annotated[
         int | None, _highest("cpu-weight", unset="the default weight, and at least 100")
@@ -107,6 +111,7 @@ async def set_(
     backup_changes = _given(backups=backups, backup_mib=backup_size)
     extra_changes = _given(image_mib=image_size, saved_memory_mib=saved_memory, devices=devices)
     vm_changes = _given(
+        dedicated_cpus=dedicated_cpus,
         default_cpu_weight=default_cpu_weight,
         max_cpu_weight=max_cpu_weight,
         default_cpu_limit=default_cpu_limit,
@@ -186,6 +191,11 @@ def _table(quotas: Sequence[TenantQuota]) -> str:
         headers += ["IMAGE SIZE", "SAVED MEMORY", "DEVICES"]
         for row, quota in zip(rows, quotas, strict=True):
             row.extend(_usage_cells(quota.extra_used, quota.extra_limits))
+    if any(quota.vm_limits.dedicated_cpus or quota.dedicated_cpus_used for quota in quotas):
+        headers.append("DEDICATED CPUS")
+        for row, quota in zip(rows, quotas, strict=True):
+            used, limit = quota.dedicated_cpus_used, quota.vm_limits.dedicated_cpus
+            row.append(f"{used} of {limit}" if limit else str(used))
     return table(headers, rows) + _vm_limits_table(quotas)
 
 

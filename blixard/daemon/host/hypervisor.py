@@ -32,6 +32,7 @@ async def make_backend(
             Path(settings.node.data_dir) / "fake",
             networks=configured_networks(settings),
             devices=simulated_devices(settings.vm.fake_devices),
+            cores=settings.vm.fake_cores,
         )
     try:
         # Imported late: the libvirt bindings come from the host's packages, and the fake backend

@@ -25,6 +25,7 @@ from blixard.reconcile.descriptions.writer import Descriptions
 from blixard.reconcile.fencing import Fencing
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
+from blixard.reconcile.host.cpu_loop import CpuLoop
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.device_loop import DeviceLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
@@ -214,6 +215,7 @@ class VmLoops:
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
         self._devices = DeviceLoop(ports, on_failure=on_failure)
+        self._cpus = CpuLoop(ports, on_failure=on_failure)
         self._full_disks = FullDiskLoop(ports, on_failure=on_failure)
         self.disk_errors = self._full_disks.disk_errors
         self._pools = PoolLoop(
@@ -302,6 +304,7 @@ class VmLoops:
         self._full_disks.start()
         self._retention.start()
         self._devices.start()
+        self._cpus.start()
         self._strays.start()
         self._replication_source.start()
 
@@ -336,6 +339,7 @@ class VmLoops:
                 self._retention,
                 self._strays,
                 self._devices,
+                self._cpus,
             )
             for loop in (
                 self._descriptions,

@@ -19,6 +19,7 @@ from blixard.hypervisor.contract.agent import GuestAgentBackend
 from blixard.hypervisor.contract.changes import ChangesBackend
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.hypervisor.contract.clone_source import CloneSource
+from blixard.hypervisor.contract.cpu import CpuPlacement
 from blixard.hypervisor.contract.display import DisplayBackend
 from blixard.hypervisor.contract.domain import (
     Cdrom,
@@ -39,6 +40,7 @@ from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
 from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import ClusterNetworks
+from blixard.model.cpu import Topology
 from blixard.model.device import HostDevice
 from blixard.model.host_cpu import HostOffer, RunningCpu
 from blixard.model.image import ImageFormat
@@ -270,6 +272,15 @@ class Backend(
 
     async def host_devices(self) -> tuple[HostDevice, ...]:
         """Return the host's PCI and USB devices, including those that guests use."""
+
+    async def cpu_topology(self) -> Topology:
+        """Return the host's NUMA nodes with their online cores; empty if they are unknown."""
+
+    async def pin_cpus(self, uuid: str, placement: CpuPlacement) -> None:
+        """Move the threads of an active guest to their host CPUs. Do nothing if it is off.
+
+        Raises UNAVAILABLE if the guest's hypervisor process is busy or hangs.
+        """
 
     async def define(self, domain: Domain) -> None:
         """Write the persistent definition, and create the domain's missing files.

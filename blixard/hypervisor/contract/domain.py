@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from blixard.hypervisor.contract.cpu import CpuShare
+from blixard.hypervisor.contract.cpu import CpuPlacement, CpuShare
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model.device import DeviceAssignment
 from blixard.model.hardware import (
@@ -186,6 +186,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     layout: MachineLayout = MachineLayout()
     devices: tuple[DeviceAssignment, ...] = ()
     cpu_share: CpuShare = CpuShare()
+    cpu_placement: CpuPlacement = CpuPlacement()
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

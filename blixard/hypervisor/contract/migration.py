@@ -14,6 +14,7 @@ from typing import Protocol
 
 import msgspec
 
+from blixard.hypervisor.contract.cpu import CpuPlacement
 from blixard.hypervisor.contract.domain import Domain
 from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.model.errors import BlixardError, Code
@@ -64,6 +65,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     accepts_snapshots: bool = True
     root_path: str = ""
     buffered_disks: tuple[str, ...] = ()
+    cpu_placement: CpuPlacement = CpuPlacement()
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):

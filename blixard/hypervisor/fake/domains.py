@@ -19,6 +19,7 @@ from blixard.hypervisor.contract.backend import (
     Observation,
     Overlay,
 )
+from blixard.hypervisor.contract.cpu import CpuPlacement
 from blixard.hypervisor.contract.events import EventQueue
 from blixard.hypervisor.contract.io_limits import traffic_control_error
 from blixard.hypervisor.contract.migration import MigrationLimits
@@ -41,6 +42,7 @@ from blixard.hypervisor.host.rbd_names import is_rbd
 from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
 from blixard.hypervisor.storage.drivers import StorageDrivers
+from blixard.model.cpu import NumaNode, Topology
 from blixard.model.device import HostDevice
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
@@ -85,8 +87,12 @@ class FakeDomains:
         stage_seconds: float = 0.0,
         networks: NetworkTable = BUILT_IN_ONLY,
         devices: tuple[HostDevice, ...] = (),
+        cores: int = 0,
     ) -> None:
         self.devices = devices
+        numa = NumaNode(0, tuple((cpu,) for cpu in range(cores)), facts.memory_mib)
+        self.topology: Topology = (numa,) if cores else ()
+        self.cpu_placements: dict[str, CpuPlacement] = {}
         self._device_lock = asyncio.Lock()  # keeps two guests from taking a device concurrently
         self.faults = faults or Faults()
         self._store = FakeStore(root)
@@ -136,6 +142,13 @@ class FakeDomains:
     async def host_devices(self) -> tuple[HostDevice, ...]:
         self._begin_call("host_devices")
         return self.devices
+
+    async def cpu_topology(self) -> Topology:
+        return self.topology
+
+    async def pin_cpus(self, uuid: str, placement: CpuPlacement) -> None:
+        self._begin_call("pin_cpus", uuid)
+        self.cpu_placements[uuid] = placement
 
     async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
         problems = await self.unavailable_networks()

@@ -194,6 +194,8 @@ class LibvirtBackend:
     def _bind_host(self, host: HostCalls, adoption: AdoptionCalls) -> None:
         self.facts = host.facts
         self.host_devices = host.host_devices
+        self.cpu_topology = host.cpu_topology
+        self.pin_cpus = host.pin_cpus
         self.survey_qemu = host.survey_qemu
         self.set_dns_names = host.set_dns_names
         self.sync_networks = host.sync_networks

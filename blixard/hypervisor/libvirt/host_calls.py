@@ -8,13 +8,16 @@ from functools import partial
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Accelerator, HostFacts
+from blixard.hypervisor.contract.cpu import CpuPlacement
 from blixard.hypervisor.contract.qemu import QemuSurvey
 from blixard.hypervisor.devices.inventory import read_devices
 from blixard.hypervisor.host.check import check_dns_names
 from blixard.hypervisor.host.claimed_memory import ClaimedMemory
+from blixard.hypervisor.host.cpu_topology import read_topology
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing
+from blixard.hypervisor.libvirt.domain.cpu_pins import pin_cpus
 from blixard.hypervisor.libvirt.domain.reattach import reattach_taps
 from blixard.hypervisor.libvirt.host import host_cpu
 from blixard.hypervisor.libvirt.host.outdated_qemu import survey_qemu
@@ -25,6 +28,7 @@ from blixard.hypervisor.networks.availability import lost_uplinks, unavailable_n
 from blixard.hypervisor.networks.bridge_links import bridge_links
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.hypervisor.networks.taps import detached_taps
+from blixard.model.cpu import Topology
 from blixard.model.device import HostDevice
 from blixard.model.replicated.health import BridgeLink
 
@@ -60,6 +64,16 @@ class HostCalls:
 
     async def host_devices(self) -> tuple[HostDevice, ...]:
         return await in_thread(read_devices)
+
+    async def cpu_topology(self) -> Topology:
+        try:
+            return await in_thread(read_topology)
+        except OSError:  # A CPU has just gone offline, or a container hides the files.
+            return ()
+
+    async def pin_cpus(self, uuid: str, placement: CpuPlacement) -> None:
+        pin = partial(pin_cpus, uuid=uuid, owner=self.client.owner, placement=placement)
+        await self.client.guest_pool.call(f"pin the CPUs of domain {uuid}", pin)
 
     async def survey_qemu(self) -> QemuSurvey:
         survey = await in_thread(partial(survey_qemu, observing.RUNTIME_DIRECTORY))

@@ -53,6 +53,7 @@ from blixard.model.replicated import (
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.backup_transfers import BackupTransfer
 from blixard.model.replicated.catch_up import CatchUp, FinishScan
+from blixard.model.replicated.cpus import ReportCpuTopology
 from blixard.model.replicated.descriptions import stored_description
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import ReportDiskDamage
@@ -883,6 +884,7 @@ Body = (
     | PutDeviceClass
     | DropDeviceClass
     | ReportDevices
+    | ReportCpuTopology
 )
 
 

@@ -17,6 +17,7 @@ from msgspec import UNSET, UnsetType
 from blixard.model.backup_coverage import RecentBackup
 from blixard.model.base import Value
 from blixard.model.cluster import Role
+from blixard.model.cpu import CoreAssignment
 from blixard.model.device import DeviceAssignment
 from blixard.model.drill import DrillOrigin
 from blixard.model.errors import Code
@@ -215,6 +216,8 @@ class VmRecord(Value, frozen=True):
     `devices` are the host devices that are assigned to the VM on its node and on the target of its
     migration. Only `blixard.state.devices.assignments` writes this field and `releasing_devices`.
 
+    `cores` are the dedicated cores on the same nodes; see `blixard.state.cpus.assignments`.
+
     `unexamined` is True while the node has yet to look for the disks, after a state restore or an
     outage of their pool. It is UNSET otherwise (always UNSET before level 22).
 
@@ -291,6 +294,7 @@ class VmRecord(Value, frozen=True):
     captures: Captures | UnsetType = UNSET
     rollback: Rollback | UnsetType = UNSET
     diverged_replicas: tuple[OldDiskRecord, ...] | UnsetType = UNSET
+    cores: tuple[CoreAssignment, ...] | UnsetType = UNSET
 
     @property
     def has_devices(self) -> bool:
@@ -311,6 +315,10 @@ class VmRecord(Value, frozen=True):
     def devices_on(self, node: str) -> tuple[DeviceAssignment, ...]:
         """Return the devices that the guest gets if it starts on `node`."""
         return tuple(held for held in self.devices or () if held.node == node)
+
+    def cores_on(self, node: str) -> CoreAssignment | None:
+        """Return the dedicated cores that the VM holds on `node`, or None."""
+        return next((held for held in self.cores or () if held.node == node), None)
 
     @property
     def location(self) -> DiskLocation:

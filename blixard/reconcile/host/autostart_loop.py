@@ -43,6 +43,7 @@ from blixard.reconcile.host.autostart import (
     without_vms,
 )
 from blixard.reconcile.host.cluster_start_order import ClusterStartOrder
+from blixard.reconcile.host.cpu_loop import report_cpu_topology
 from blixard.reconcile.host.device_loop import report_devices
 from blixard.reconcile.host.power_progress import POLL_SECONDS
 from blixard.reconcile.ports import ReconcilePorts
@@ -103,6 +104,7 @@ class AutostartLoop:
         await self._wait_for_quorum()
         if self._ports.state().device_classes:
             await report_devices(self._ports)  # A boot can change the addresses of devices.
+            await report_cpu_topology(self._ports)
         stored = await in_thread(self._load_record)
         boot = current_boot_record(self._ports.state(), stored, self._boot_id, self._vms().values())
         if boot.due and boot != stored:

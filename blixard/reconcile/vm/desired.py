@@ -14,7 +14,9 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.cpu_placement import cpu_placement
 from blixard.reconcile.vm.domain import build_domain, guest_layout, guest_platform
+from blixard.state.cpus.inventory import shared_cpus
 from blixard.state.vm.lost_disks import needs_base_image
 
 
@@ -73,11 +75,13 @@ async def desired_domain(
             for assignment in record.devices_on(ports.node)
             if not (is_cut_off and any(device.is_network for device in assignment.devices))
         )
+        shared = shared_cpus(ports.state(), ports.node)
         yield replace(
             domain,
             overlay=replace(domain.overlay, is_streamed=is_streamed),
             links_down=links_down,
             has_ignition=is_ignition(user_data),
             devices=devices,
+            cpu_placement=cpu_placement(ports.state(), record, ports.node, shared),
             layout=guest_layout(record, ports.state(), ports.node),
         )

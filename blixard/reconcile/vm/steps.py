@@ -51,6 +51,7 @@ from blixard.reconcile.vm.revert import (
     reverted_report,
 )
 from blixard.reconcile.vm.takeover import restore_host_files
+from blixard.state.cpus import requirements as cpus
 from blixard.state.devices import requirements as devices
 from blixard.state.vm.lost_disks import has_had_root_disk
 
@@ -186,6 +187,8 @@ class StepExecutor:
     async def _start(self, record: VmRecord, observed: Observation | None) -> None:
         if (observed is None or is_off(observed)) and (reason := devices.start_blocker(record)):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=devices.FIELD)
+        if (observed is None or is_off(observed)) and (reason := cpus.start_blocker(record)):
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=cpus.FIELD)
         if (
             observed is not None
             and observed.name == substitute_name(record)

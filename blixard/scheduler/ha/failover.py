@@ -28,6 +28,7 @@ from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.scheduler.replication.failover import failover_objections
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus import assignments as cpu_assignments
 from blixard.state.devices import assignments as device_assignments
 from blixard.state.ha import pool_reservation, requirements
 from blixard.state.placement.capacity import free_capacity
@@ -106,6 +107,7 @@ def after_failover(state: ClusterState, assignment: Assignment) -> ClusterState:
         replica := assignment.target and failover.replica_on(state, vm, assignment.target)
     ):
         state = failover.transfer_to_replica(state, vm, replica, _power(state, vm))
+        state = cpu_assignments.assign(state, vm.uuid, vm)
         return device_assignments.assign(state, vm.uuid, vm)
     return state
 

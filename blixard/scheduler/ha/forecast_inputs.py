@@ -31,6 +31,7 @@ UNRELATED_FIELDS = (
 _DERIVED_FROM_VMS = (
     "vm_writes", "vm_names", "vms_by_node", "vms_by_volume", "armed_by_node", "replicas_by_node",
     "macs", "addresses", "clones", "memory_usage", "failover_demand", "device_users_by_node",
+    "core_users_by_node",
 )  # fmt: skip
 _VM_FIELDS = (
     "loads", "groups", "operations", "volumes", "old_disks", "deleted_vms", "images", "networks",

@@ -42,7 +42,7 @@ def place_clone(state: ClusterState, desired: DesiredVm, creation: VmPlan) -> Vm
     assert isinstance(body, c.CreateVm)
     assert source is not None
     clone = replace(body.vm, tenant=stored(desired.tenant or source.owner))
-    only_disks = replace(clone.spec, placement=PlacementSpec(), devices=())
+    only_disks = replace(clone.spec, placement=PlacementSpec(), devices=(), dedicated_cpus=False)
     filters.check_new_vm(state, replace(clone, spec=only_disks, power=Power.STOPPED), clone.node)
     node, verdicts = _choose_target(state, desired, clone)
     actions = list(creation.actions)

@@ -19,6 +19,7 @@ from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus import requirements as cpus
 from blixard.state.devices import requirements as devices
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.health import unhealthy_reason
@@ -144,6 +145,8 @@ def placement_objections(
     yield from constraint_objections(state, vm, node, migrating_vms)
     if why := devices.node_blocker(state, vm, node):
         yield Objection(why, devices.FIELD)
+    if why := cpus.shortage(state, vm, node):
+        yield Objection(why, cpus.FIELD)
     if why := capacity.capacity_blocker(state, node, vm):
         yield Objection(why, CAPACITY_FIELD, is_hard=state.placement_rules.enforced)
 

@@ -20,6 +20,7 @@ from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement.filters import Objection
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus import requirements as cpus
 from blixard.state.devices import requirements as devices
 from blixard.state.failover import (
     failover_blocker,
@@ -206,6 +207,7 @@ def failover_objections(
         needs = f"VM {vm.name} needs {new_vm.spec.most_memory_mib} MiB of memory"
         yield Objection(f"{needs}, and node {target.name} has {target.memory_mib} MiB", "node")
     why = devices.node_blocker(state, new_vm, new_vm.node, is_failover=True)
+    why = why or cpus.shortage(state, new_vm, new_vm.node, is_failover=True)
     if why and not vm.deleting:
         yield Objection(why, "node", is_hard=new_vm.power is Power.RUNNING)
     if why := capacity.compute_blocker(state, new_vm.node, new_vm):

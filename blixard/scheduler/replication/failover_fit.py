@@ -6,6 +6,7 @@ from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus.reservation import lacks_spare_cores
 from blixard.state.devices.reservation import lacks_spare_devices
 from blixard.state.failover import vms_left_on
 from blixard.state.ha import reservation
@@ -18,9 +19,9 @@ from blixard.state.placement import affinity, capacity
 def is_poor_failover_target(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """Return whether a replica on `node` could not start when the VM's host fails.
 
-    For a VM without high availability, only its host devices count.
+    For a VM without high availability, only its host devices and dedicated cores count.
     """
-    if lacks_spare_devices(state, vm, node):
+    if lacks_spare_devices(state, vm, node) or lacks_spare_cores(state, vm, node):
         return True
     if vm.spec.ha is not HaMode.RESTART:
         return False

@@ -28,6 +28,7 @@ from blixard.security.cedar_validator import Verdict
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.revisions import content_revision, quota_revision
 from blixard.state.access import extra_quotas, quotas
+from blixard.state.access.vm_limits import dedicated_cpus_used
 from blixard.state.cluster import ClusterState
 
 _METHOD_PERMISSIONS = {method.key: method.permission for method in METHODS}
@@ -170,6 +171,7 @@ def _quota_view(state: ClusterState, tenant: str) -> TenantQuota:
         extra_limits=quotas.extra_limits(state, tenant),
         extra_used=extra_quotas.usage(state, tenant),
         vm_limits=quotas.vm_limits(state, tenant) or VmLimits(),
+        dedicated_cpus_used=dedicated_cpus_used(state, tenant),
     )
 
 

@@ -18,6 +18,7 @@ TABLES = (
     "cordons",
     "device_classes",
     "devices",
+    "cpu_topologies",
     "health",
     "leases",
     "networks",

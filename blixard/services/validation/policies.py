@@ -54,7 +54,7 @@ EXTRA_LIMITS = Rule(
 )
 VM_LIMIT_FIELDS = {
     f"{bound}_{name}": SPEC[name] for name in LIMITED_SETTINGS for bound in ("default", "max")
-}
+} | {"dedicated_cpus": AMOUNTS["vms"]}
 
 
 def _check_vm_limits(limits: VmLimits | None, field: str) -> None:

@@ -27,7 +27,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
-    VmSpec: frozenset({"allow_duplicate_addresses", "cpu_weight", "cpu_limit"}),
+    VmSpec: frozenset({"allow_duplicate_addresses", "cpu_weight", "cpu_limit", "dedicated_cpus"}),
     SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),

@@ -16,6 +16,7 @@ from blixard.services.cluster.reachability import membership_refusal
 from blixard.services.views import records as views
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Action
+from blixard.state.cpus import requirements as cpus
 from blixard.state.devices import requirements as devices
 from blixard.state.pools.disks import has_shared_disk
 
@@ -72,7 +73,7 @@ def _start_blocker(node_ctx: NodeContext, vm: VmRecord) -> str:
             f"VM {vm.name} has a disk on a shared pool, which another node may be writing: restore "
             "the quorum, or if the other nodes are lost for good, run 'blixardd --recover'"
         )
-    return devices.start_blocker(vm)
+    return devices.start_blocker(vm) or cpus.start_blocker(vm)
 
 
 async def _has_quorum(node_ctx: NodeContext) -> bool:

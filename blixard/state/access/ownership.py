@@ -78,10 +78,12 @@ UNOWNED = (
     # Indexes, which are derived from the VMs.
     "vm_writes", "vm_names", "vms_by_node", "vms_by_volume", "armed_by_node", "replicas_by_node",
     "device_users_by_node", "macs", "addresses", "clones", "loads", "failover_demand", "groups",
+    "core_users_by_node",
     "memory_usage",
     # The hosts.
     "nodes", "members", "removed_members", "enrolments", "platforms", "rooms", "wrong_clocks",
     "host_shutdowns", "leases", "bmcs", "health", "devices", "launches", "boot_traces",
+    "cpu_topologies",
     # The cluster's settings and bookkeeping.
     "cluster_id", "level", "clock_ms", "age_ms", "result_window_ms", "result_order", "evicted_ms",
     "forgotten_age_ms", "image_rules", "placement_rules", "balancing", "offsite_copies",

@@ -14,10 +14,12 @@ from blixard.model.cpu import DEFAULT_WEIGHT
 from blixard.model.errors import Code
 from blixard.model.governing import LIMITED_SETTINGS, VmLimits
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.deleted_vms import UndeleteVm
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import USER_NETWORK, VmSpec
 from blixard.state.access.quotas import vm_limits
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus.allocation import demand
 from blixard.state.outcome import Refused
 
 _WEIGHT, _NETWORK_RATE = "cpu_weight", "network_limit_mbit_per_second"
@@ -49,14 +51,38 @@ def within_maximums(
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     """Check the VM that a command creates or changes.
 
-    :raises Refused: RESOURCE_EXHAUSTED if the command raises a setting above its maximum.
+    :raises Refused: RESOURCE_EXHAUSTED if the command raises a setting above its maximum, or
+        takes the tenant above its number of dedicated CPUs.
     """
     if not after.quotas:
         return
     if isinstance(body, c.CreateVm | c.ImportVm):
         _check_vm(after, body.vm, before.vm(body.vm.name))
+        _check_dedicated_cpus(before, after, body.vm)
     elif isinstance(body, c.ChangeVm):
         _check_vm(after, after.vms[body.uuid], before.vms[body.uuid])
+        _check_dedicated_cpus(before, after, after.vms[body.uuid])
+    elif isinstance(body, UndeleteVm):
+        _check_dedicated_cpus(before, after, after.vms[body.uuid])
+
+
+def dedicated_cpus_used(state: ClusterState, tenant: str) -> int:
+    """Return the number of dedicated CPUs that the VMs of a tenant ask for."""
+    vms = (vm for vm in state.vms.values() if vm.spec.dedicated_cpus and vm.owner == tenant)
+    return sum(demand(vm).vcpus for vm in vms)
+
+
+def _check_dedicated_cpus(before: ClusterState, after: ClusterState, vm: VmRecord) -> None:
+    if not vm.spec.dedicated_cpus or (limits := vm_limits(after, vm.owner)) is None:
+        return
+    used, wanted = dedicated_cpus_used(before, vm.owner), dedicated_cpus_used(after, vm.owner)
+    if wanted > max(used, limits.dedicated_cpus):
+        raise Refused(
+            Code.RESOURCE_EXHAUSTED,
+            f"quota dedicated_cpus of tenant {vm.owner} is {limits.dedicated_cpus}: {used} used, "
+            f"{wanted - used} more requested",
+            field="spec.dedicated_cpus",
+        )
 
 
 def _check_vm(state: ClusterState, vm: VmRecord, old: VmRecord | None) -> None:

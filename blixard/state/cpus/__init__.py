@@ -1,1 +1,1 @@
-"""Rules for the CPU settings of VMs. Start with `assignments`."""
+"""Rules for dedicated cores and the other CPU settings of VMs. Start with `assignments`."""

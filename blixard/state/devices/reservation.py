@@ -29,7 +29,7 @@ def takes_reserve(state: ClusterState, vm: VmRecord, node: str, wanted: Assignme
         return False
     by_source = defaultdict(list)
     for other in state.vms.values():
-        if other.spec.devices and other.uuid != vm.uuid and _needs_reserve(state, other):
+        if other.spec.devices and other.uuid != vm.uuid and needs_reserve(state, other):
             by_source[other.node].append(other)
     if not by_source:
         return False
@@ -58,7 +58,8 @@ def lacks_spare_devices(state: ClusterState, vm: VmRecord, node: str) -> bool:
     return bool(missing_classes(vm, allocate(state, vm, node, free)))
 
 
-def _needs_reserve(state: ClusterState, vm: VmRecord) -> bool:
+def needs_reserve(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the VM would be started elsewhere if its host failed."""
     return vm.spec.ha is HaMode.RESTART and node_load.is_on(vm, state.operations)
 
 
@@ -68,7 +69,7 @@ def _without_target(
     """Place the VMs of one host in start order, and return the UUIDs of those that do not fit."""
     left, unplaced = dict(free), set()
     for vm in sorted(vms, key=lambda vm: (vm.spec.autostart_order, vm.name)):
-        for node in sorted(node for node in left if _has_disks(state, vm, node)):
+        for node in sorted(node for node in left if has_disks(state, vm, node)):
             assignments = allocate(state, vm, node, left[node])
             if not missing_classes(vm, assignments):
                 left[node] = without(left[node], assignments)
@@ -78,7 +79,8 @@ def _without_target(
     return unplaced
 
 
-def _has_disks(state: ClusterState, vm: VmRecord, node: str) -> bool:
+def has_disks(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Return whether another node has the disks from which the VM could fail over."""
     if vm.location.is_shared:
         return pool_reservation.may_run_on(state, vm, node)
     return node != vm.node and vm.standby_on(node) is not None

@@ -138,6 +138,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
         host_shutdowns=state.host_shutdowns.discard(body.name),
         health=state.health.discard(body.name),
         devices=state.devices.discard(body.name),
+        cpu_topologies=state.cpu_topologies.discard(body.name),
         leases=state.leases.discard(body.name),
         bmcs=state.bmcs.discard(body.name),
     )

@@ -21,6 +21,7 @@ from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus.allocation import forfeited_vcpus
 from blixard.state.devices.locked_memory import forfeited_mib, locked_mib
 from blixard.state.ha import pool_reservation, reservation
 from blixard.state.indexes import node_load
@@ -94,7 +95,8 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     """
     placed = isinstance(body, (c.CreateVm, c.ImportVm, c.BeginMigration))
     has_devices = isinstance(body, c.ChangeVm) and bool(body.spec.devices)
-    if not (placed or has_devices) and after.loads is before.loads:
+    has_cores = isinstance(body, c.ChangeVm) and body.spec.dedicated_cpus
+    if not (placed or has_devices or has_cores) and after.loads is before.loads:
         return
     code = Code.CONFLICT if placed else Code.RESOURCE_EXHAUSTED
     is_autostart = isinstance(body, c.ChangeVm) and body.again is True
@@ -164,7 +166,8 @@ def _exceeded_limits(
     grown = {
         "memory": new_usage.memory_mib > old_usage.memory_mib
         or (old is not None and locked_mib(after, vm) > locked_mib(before, old)),
-        "vcpus": new_usage.vcpus > old_usage.vcpus,
+        "vcpus": new_usage.vcpus > old_usage.vcpus
+        or (old is not None and vm.spec.dedicated_cpus > old.spec.dedicated_cpus),
         "disk": old is None or node not in {old.node, old.clone_target},
     }
     # Use the operations from `after`, because a new migration's record has the size of its
@@ -343,8 +346,13 @@ def guest_limits(rules: PlacementRules, node: NodeRecord) -> Taken:
 
 
 def current_limits(state: ClusterState, node: NodeRecord, vm: VmRecord | None = None) -> Taken:
-    """Return `guest_limits` without any overcommit of locked memory, including that of `vm`."""
+    """Return `guest_limits` without any overcommit of locked memory or dedicated cores.
+
+    :param vm: a VM to count as running on the node.
+    """
     vcpus, memory_mib = guest_limits(state.placement_rules, node)
+    if node.name in state.core_users_by_node or (vm is not None and vm.spec.dedicated_cpus):
+        vcpus = max(vcpus - forfeited_vcpus(state, node.name, vm), 0)
     return Taken(vcpus, max(memory_mib - forfeited_mib(state, node.name, vm), 0))
 
 

@@ -30,7 +30,7 @@ _INDEPENDENT = frozenset(
 """The settings whose values are valid with any other settings."""
 _INTERDEPENDENT = frozenset(
     {
-        *("vcpus", "memory_mib", "max_vcpus", "max_memory_mib", "boot_order"),
+        *("vcpus", "memory_mib", "max_vcpus", "max_memory_mib", "boot_order", "dedicated_cpus"),
         *("protect", "quiesce_replicas", "ha", "max_loss_seconds", "on_crash"),
         *("security_groups", "network_limit_mbit_per_second"),
     }

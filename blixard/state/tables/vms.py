@@ -13,6 +13,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.indexes import addresses as address_index
 from blixard.state.indexes import (
     affinity_groups,
+    core_users,
     failover_demand,
     macs,
     node_load,
@@ -55,6 +56,8 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         changed["armed_by_node"] = _armed_index(state, old, vm)
     if vm.has_devices or old.has_devices:
         changed["device_users_by_node"] = _device_user_index(state, old, vm)
+    if vm.cores is not old.cores:
+        changed["core_users_by_node"] = core_users.update_index(state.core_users_by_node, old, vm)
     if vm.standbys is not old.standbys:
         changed["replicas_by_node"] = replica_index.update_index(
             state.replicas_by_node, vm.uuid, old, vm
@@ -125,6 +128,7 @@ def _insert(state: ClusterState, vm: VmRecord) -> ClusterState:
         vms_by_volume=volume_index.update_index(state.vms_by_volume, vm.uuid, None, vm),
         armed_by_node=_armed_index(state, None, vm),
         device_users_by_node=_device_user_index(state, None, vm),
+        core_users_by_node=core_users.update_index(state.core_users_by_node, None, vm),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, None, vm),
         macs=macs.update_index(state.macs, vm.uuid, (), vm.spec.nics),
         addresses=address_index.update_index(state.addresses, vm.uuid, (), vm.spec.nics),
@@ -147,6 +151,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         vms_by_volume=volume_index.update_index(state.vms_by_volume, vm.uuid, vm, None),
         armed_by_node=_armed_index(state, vm, None),
         device_users_by_node=_device_user_index(state, vm, None),
+        core_users_by_node=core_users.update_index(state.core_users_by_node, vm, None),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, vm, None),
         macs=macs.update_index(state.macs, vm.uuid, vm.spec.nics, ()),
         addresses=address_index.update_index(state.addresses, vm.uuid, vm.spec.nics, ()),
@@ -170,6 +175,7 @@ def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
         vms_by_volume=volume_index.build_index(table.values()),
         armed_by_node=vms_by_node.build_index(vm for vm in table.values() if vm.is_armed),
         device_users_by_node=vms_by_node.build_index(vm for vm in table.values() if vm.has_devices),
+        core_users_by_node=core_users.build_index(table.values()),
         replicas_by_node=replica_index.build_index(table.values()),
         macs=macs.build_index(table.values()),
         addresses=address_index.build_index(table.values()),

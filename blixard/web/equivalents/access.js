@@ -26,7 +26,7 @@ function vmLimitOptions(limits) {
   const settings = LIMITED_SETTINGS.flatMap(({ name, option }) =>
     ["default", "max"].map((bound) => [`${bound}_${option}`, limits[`${bound}_${name}`] ?? 0]),
   );
-  return Object.fromEntries(settings);
+  return { ...Object.fromEntries(settings), dedicated_cpus: limits.dedicated_cpus ?? 0 };
 }
 
 /** The request replaces all limits, whereas the task keeps those that it omits, so zeros are named too. @type {Mapping} */

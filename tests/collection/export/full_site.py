@@ -152,7 +152,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         "keep": {"last": 1, "daily": 2, "weekly": 3, "monthly": 4, "yearly": 5},
     }
     limits = {"vms": 1, "vcpus": 1, "memory": "1.5GiB", "disk": 1025, "images": 5, "backups": 6}
-    limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3}
+    limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3, "dedicated_cpus": 2}
     per_vm = {"cpu_weight": 200, "cpu_limit": 1.5, "disk_rate_limit": 100}
     per_vm |= {"disk_iops_limit": 2000, "network_rate_limit": 50}
     limits |= {f"{bound}_{name}": per_vm[name] for name in per_vm for bound in ("default", "max")}
@@ -184,7 +184,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         ("image", {"name": "disc", "path": str(root / "disc"), "tenant": "shared"}),
         ("vm", {"name": "web-1", **WEB, **SHOP}),
         ("vm", {"name": "windows", **WINDOWS, **SHOP}),
-        ("vm", {**installed, "cdrom": "disc:1", "devices": ["key"]}),
+        ("vm", {**installed, "cdrom": "disc:1", "devices": ["key"], "dedicated_cpus": True}),
         ("vm", {"name": "installed", "cdrom": ""}),
         ("vm", {"name": "server", "image": WEB["image"], "memory": 64, "nics": [static], **SHOP}),
         ("vm_import", {"name": "imported", "path": str(root / "old.ova")}),

@@ -61,7 +61,7 @@ TABLES = "pools networks security_groups device_classes images volumes schedules
 def node_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     def with_label(root: Path, name: str, **options: object) -> Settings:
         created = settings(root, name, **options)
-        vm = replace(created.vm, fake_devices=("usb:0529:0001:A1",))
+        vm = replace(created.vm, fake_devices=("usb:0529:0001:A1",), fake_cores=4)
         return replace(created, vm=vm, node=replace(created.node, labels={"disk": "ssd"}))
 
     monkeypatch.setattr(live, "settings", with_label)

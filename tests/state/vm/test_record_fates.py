@@ -15,6 +15,7 @@ from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.model.backup_coverage import RecentBackup
+from blixard.model.cpu import CoreAssignment
 from blixard.model.device import DeviceAssignment
 from blixard.model.drill import DrillOrigin
 from blixard.model.errors import BlixardError
@@ -141,6 +142,7 @@ FATES: dict[str, tuple[Any, Fate, Fate, Fate, Fate]] = {
     # Assignments follow the spec, which asks for no device here.
     "devices": (DEVICES, RESET, RESET, RESET, RESET),
     "releasing_devices": (RELEASING, RESET, RESET, RESET, RESET),
+    "cores": ((CoreAssignment("n1", ()),), RESET, RESET, RESET, RESET),
     "firmware_state": (FirmwareStateRecord((FirmwarePart.TPM,)), RESET, RESET, RESET, KEPT),
     "clone_target": ("n3", RESET, REFUSED, RESET, RESET),
     "unexamined": (True, KEPT, RESET, RESET, KEPT),  # The next report replaces the value.

@@ -47,6 +47,7 @@ from blixard.hypervisor.libvirt.networks.saved_nics import (
     use_current_networks,
 )
 from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
+from blixard.hypervisor.libvirt.xml.cpu_placement import read_placement, set_placement
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
 from blixard.hypervisor.libvirt.xml.nics import USER, NicDefinition, dhcp_reservations, read_nics
@@ -341,7 +342,9 @@ def _update_saved(
             raise
         return current  # libvirt discards an incomplete save file, and boots the guest
     has_new_connection = rbd_disks.prepare(connect, saved, find_connection)
-    if use_current_networks(saved, current) | tune_disks(saved) | has_new_connection:
+    placement = read_placement(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
+    has_new_pins = set_placement(saved, placement)
+    if use_current_networks(saved, current) | tune_disks(saved) | has_new_connection | has_new_pins:
         domain.managedSaveDefineXML(to_xml(saved))
     return read_nics(saved)
 

@@ -101,6 +101,7 @@ class IncomingMigrations:
             cards={mac: (definition.kind, definition.source) for mac, definition in nics.items()},
             owner=self.client.owner,
             buffered_disks=buffered,
+            cpu_placement=domain.cpu_placement,
             live=live,
         )
 

@@ -123,7 +123,9 @@ def _migrate(
             del parameters[libvirt.VIR_MIGRATE_PARAM_DISKS_URI]
     parameters |= {
         libvirt.VIR_MIGRATE_PARAM_DEST_NAME: layout.name,
-        libvirt.VIR_MIGRATE_PARAM_DEST_XML: with_connections(relocate(live), find_connection),
+        libvirt.VIR_MIGRATE_PARAM_DEST_XML: with_connections(
+            relocate(live, is_arriving=True), find_connection
+        ),
         libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate(persistent),
     }
     migration_limits.apply(domain, limits)

@@ -22,6 +22,7 @@ from blixard.hypervisor.host.layout import (
     is_shared,
 )
 from blixard.hypervisor.host.rbd_names import is_rbd
+from blixard.hypervisor.libvirt.xml.cpu_placement import set_placement
 from blixard.hypervisor.libvirt.xml.cpu_share import remove_weight
 from blixard.hypervisor.libvirt.xml.disks import (
     CDROM,
@@ -48,7 +49,9 @@ _MARK = f"metadata/{{{NAMESPACE}}}domain"
 _LOGS = ("devices/serial/log", "devices/console/log")
 
 
-def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False) -> str:
+def relocate_domain(
+    xml: str, layout: TargetLayout, *, disks_sent: bool = False, is_arriving: bool = False
+) -> str:
     """Return a live or persistent definition with the target's paths and networks.
 
     The name is unchanged, because libvirt renames a migrating guest itself. Raises
@@ -56,12 +59,15 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
 
     :param disks_sent: whether the disk files were sent to the target before the migration. The
         guest then writes to temporary overlays, which the returned definition omits.
+    :param is_arriving: whether the target starts the guest from this definition now.
     """
     root = from_xml(xml)
     if layout.live and remove_overlays(root) != (disks_sent or bool(layout.since)):
         # With the wrong disks on the target, the guest would arrive with parts of its data missing.
         raise _not_migratable_error("the disks on the source and on the target do not match")
     _relocate(root, layout)
+    if is_arriving:
+        set_placement(root, layout.cpu_placement, with_shared=True)
     missing = sorted(layout.volumes.keys() - {volume_name(disk) for _, disk in volumes(root)})
     if layout.live and (uncopied := [v for v in missing if not is_shared(layout.volumes[v])]):
         # libvirt copies only the guest's disks, so the volume would be empty on the target.
@@ -169,6 +175,7 @@ def _relocate(root: Element, layout: TargetLayout, *, strict: bool = True) -> No
     mark.set("directory", layout.directory)
     mark.set("owner", layout.owner)
     remove_weight(root)  # The target applies it again after the move.
+    set_placement(root, layout.cpu_placement)
     # Remove the security labels. Each host generates its own, and refuses the labels of a security
     # driver that it lacks.
     for label in root.findall("seclabel"):

@@ -46,6 +46,7 @@ from blixard.hypervisor.libvirt.networks.saved_nics import (
     use_current_networks,
 )
 from blixard.hypervisor.libvirt.snapshots import boot_state, uefi
+from blixard.hypervisor.libvirt.xml.cpu_placement import read_placement, set_placement
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
 from blixard.hypervisor.libvirt.xml.identity import replace_generation_id
@@ -320,6 +321,9 @@ def _update_definition(
     has_memory = _power_state(root) is not Power.STOPPED
     changed = has_memory and pin_added_vcpus(definition)
     changed |= tune_disks(definition)
+    placement = read_placement(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
+    for saved in (definition, *root.iterfind("inactiveDomain")):
+        changed |= set_placement(saved, placement)  # Another VM may hold the snapshot's cores.
     for saved in (definition, *root.iterfind("inactiveDomain")) if has_memory else ():
         changed |= use_current_networks(saved, nics)
         if generation_uuid:

@@ -26,6 +26,7 @@ from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml import root_disk
 from blixard.hypervisor.libvirt.xml.boot import set_boot_order
+from blixard.hypervisor.libvirt.xml.cpu_placement import add_guest_numa_nodes, set_placement
 from blixard.hypervisor.libvirt.xml.cpu_share import add_cpu_share
 from blixard.hypervisor.libvirt.xml.disks import (
     add_disks,
@@ -154,6 +155,8 @@ def domain_xml(
     machine_xml.add_vcpus(root, domain)
     add_cpu_share(root, domain.cpu_share, is_cgroup_v1=is_cgroup_v1)
     _add_board(root, domain, accelerator)
+    add_guest_numa_nodes(root, domain.cpu_placement.cells)
+    set_placement(root, domain.cpu_placement)
     devices = SubElement(root, "devices")
     _add_overlay(devices, domain, cache)
     if domain.seed is not None and domain.seed.is_attached:

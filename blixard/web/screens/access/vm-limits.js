@@ -4,13 +4,16 @@ import { LIMITED_SETTINGS } from "../../api/vm-limits.js";
 import { NumberField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 
-const ROWS = LIMITED_SETTINGS.map(({ name, label, unit, type }) => {
+const SETTING_ROWS = LIMITED_SETTINGS.map(({ name, label, unit, type }) => {
   const step = type === "number" ? "any" : 1;
+  const unset = "Not set";
   return [
-    { key: `default_${name}`, label: `${label}, default`, unit, step },
-    { key: `max_${name}`, label: `${label}, maximum`, unit, step },
+    { key: `default_${name}`, label: `${label}, default`, unit, step, unset },
+    { key: `max_${name}`, label: `${label}, maximum`, unit, step, unset },
   ];
 });
+const DEDICATED = { key: "dedicated_cpus", label: "Dedicated CPUs of all VMs", unit: "", step: 1, unset: "None" };
+const ROWS = [...SETTING_ROWS, [DEDICATED]];
 
 /** @param {Record<string, number>} limits */
 export function describeVmLimits(limits) {
@@ -23,8 +26,8 @@ export function describeVmLimits(limits) {
 /** @param {{limits: Record<string, number>, onChange: (changed: Record<string, number>) => void}} props */
 export function VmLimitFields({ limits, onChange }) {
   /** @param {(typeof ROWS)[number][number]} setting */
-  const field = ({ key, label, unit, step }) =>
-    html`<${NumberField} label=${label} name=${`vm_limits.${key}`} unit=${unit} min=${0} step=${step} placeholder="Not set"
+  const field = ({ key, label, unit, step, unset }) =>
+    html`<${NumberField} label=${label} name=${`vm_limits.${key}`} unit=${unit} min=${0} step=${step} placeholder=${unset}
       value=${limits[key] || null} onChange=${(/** @type {number | null} */ value) => onChange({ [key]: value ?? 0 })} />`;
   return html`<details>
     <summary>CPU and I/O of each VM</summary>

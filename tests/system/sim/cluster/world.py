@@ -63,6 +63,7 @@ class World(SimulatedCluster):
     settings = SimulatedCluster.settings | {
         "consensus.snapshot_every_entries": 200,
         "vm.fake_devices": ["usb:0529:0001:A1"],
+        "vm.fake_cores": 3,
     }
     has_standby_addresses = True
 

@@ -23,6 +23,7 @@ VM_FIELDS = {
     for option in ("cpu_weight", "cpu_limit", "disk_rate_limit", "disk_iops_limit", "network_rate_limit")
     for bound in ("default", "max")
 }
+VM_FIELDS["dedicated_cpus"] = "dedicated_cpus"
 """Option of the module -> field of VmLimits."""
 _OPTIONAL_LIMITS = {"backup_limits": BACKUP_FIELDS, "extra_limits": EXTRA_FIELDS, "vm_limits": VM_FIELDS}
 _PARSERS = {"_mib": mib, "_mib_per_second": mib_per_second, "_mbit_per_second": mbit_per_second}

@@ -62,6 +62,10 @@ options:
     description: Number of host devices, including those of stopped VMs.
     type: int
     version_added: "0.18.0"
+  dedicated_cpus:
+    description: Number of dedicated CPUs, including those of stopped VMs. V(0) allows none.
+    type: int
+    version_added: "0.20.0"
   default_cpu_weight:
     description: >-
       The O(blixard.core.blixard_vm#module:cpu_weight) of a new VM that does not set it.
@@ -175,6 +179,10 @@ quota:
       description: The default and the highest settings of each VM, named after the fields of the API.
       type: dict
       sample: {default_cpu_weight: 0, max_cpu_weight: 200, max_cpu_limit: 4.0}
+      version_added: "0.20.0"
+    dedicated_cpus_used:
+      description: The number of dedicated CPUs of the tenant's VMs.
+      type: int
       version_added: "0.20.0"
     backup_limits:
       description: The limits for each backup store.

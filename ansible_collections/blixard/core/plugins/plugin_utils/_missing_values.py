@@ -136,7 +136,7 @@ WIDENING_OPTIONS: dict[str, dict[str, Widening]] = {
         *("image_size", "saved_memory", "devices"),
         *("default_cpu_weight", "max_cpu_weight", "default_cpu_limit", "max_cpu_limit"),
         *("default_disk_rate_limit", "max_disk_rate_limit", "default_disk_iops_limit", "max_disk_iops_limit"),
-        *("default_network_rate_limit", "max_network_rate_limit"),
+        *("default_network_rate_limit", "max_network_rate_limit", "dedicated_cpus"),
     ),
     "QUOTA_INFO": _filters("tenant"),
     "SECURITY_GROUP": {

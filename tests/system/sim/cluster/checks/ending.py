@@ -128,8 +128,8 @@ def _stopped_vms(world: World, client: Client) -> Iterator[str]:
         if world[vm.node].domains.is_executing(vm.uuid):
             world.data.write(world[vm.node], vm.uuid)
             continue
-        if vm.spec.devices:  # Another VM may have the device.
-            client.update_vm(VmSpec(name=vm.name), update_mask=["devices"])
+        if vm.spec.devices or vm.spec.dedicated_cpus:  # Another VM may have them.
+            client.update_vm(VmSpec(name=vm.name), update_mask=["devices", "dedicated_cpus"])
         (client.resume_vm if vm.state is VmState.PAUSED else client.start_vm)(vm.name)
         yield f"{vm.name} is {vm.state}: {vm.report.message}"
 

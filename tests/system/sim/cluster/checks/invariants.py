@@ -10,6 +10,7 @@ from blixard.model.replicated.backup_operations import AdvanceBackupOperation
 from blixard.schema.methods import Method
 from blixard.services.base.context import CONFLICTS_MAX
 from blixard.state.cluster import ClusterState
+from tests.support.cpus import contested_cpus
 from tests.support.simulation.host import SimulatedHost
 from tests.system.sim.cluster.checks.base import Check
 
@@ -22,6 +23,14 @@ class NoSplitBrain(Check):
             if other is not host and other.domains.is_executing(record.domain.uuid):
                 detail = f"{record.domain.name} runs on {host.name} and {other.name}"
                 self.world.fail("a guest runs twice", detail)
+
+
+class CoresHaveOneUser(Check):
+    """No two VMs hold the same core, and the host keeps its first one."""
+
+    def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
+        if after.vms is not before.vms and (cpus := contested_cpus(after)):
+            self.world.fail("a dedicated core has two users", str(cpus))
 
 
 class DrainedHostIsEmpty(Check):

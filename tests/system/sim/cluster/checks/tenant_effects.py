@@ -85,7 +85,8 @@ class TenantEffects(Check):
 def _capacity(state: ClusterState) -> object:
     """Return the use of the memory, CPUs and devices for which all tenants compete."""
     devices = {vm.uuid: (vm.spec.devices, vm.power) for vm in state.vms.values() if vm.spec.devices}
-    return state.loads, state.failover_demand, devices
+    cores = {vm.uuid: (vm.cores, vm.power) for vm in state.vms.values() if vm.spec.dedicated_cpus}
+    return state.loads, state.failover_demand, devices, cores
 
 
 def _observe(view: ClusterState, competes: bool) -> dict[tuple[str, ...], object]:

@@ -107,6 +107,11 @@ def change_cpu_share(actor: Actor) -> None:
     _update(actor, cpu_weight=actor.pick((0, 50, 400)), cpu_limit=actor.pick((0.0, 0.5)))
 
 
+@step(0.7, "UpdateVm")
+def change_dedicated_cpus(actor: Actor) -> None:
+    _update(actor, dedicated_cpus=actor.chance(0.4))
+
+
 @step(1, "UpdateVm")
 def change_protection(actor: Actor) -> None:
     _update(actor, deletion_protection=actor.chance(0.15))
