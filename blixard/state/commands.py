@@ -33,6 +33,7 @@ from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.logins import ReportLogins
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
@@ -70,7 +71,7 @@ from blixard.state.backup import operations as backup_operations
 from blixard.state.cluster import ClusterState
 from blixard.state.cpus import inventory as cpu_inventory
 from blixard.state.devices import records as devices
-from blixard.state.ha import arming, bmcs, leases, waits
+from blixard.state.ha import arming, bmcs, host_failures, leases, waits
 from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
@@ -106,6 +107,7 @@ from blixard.state.vm import (
     firmware_state,
     handover,
     live_changes,
+    logins,
     lost_disks,
     machine_layout,
     permits,
@@ -284,6 +286,9 @@ COMMANDS: Mapping[type, CommandSpec] = {
     c.ReportVolume: CommandSpec(volumes.report, "", check_proposer=volumes.check_proposer),
     ReportLayout: CommandSpec(machine_layout.report, "", check_proposer=permits.check_proposer),
     ReportLiveChange: CommandSpec(live_changes.report, "", check_proposer=permits.check_proposer),
+    ReportLogins: CommandSpec(
+        logins.report, logins.audit_resource, logins.audit_fields, permits.check_proposer
+    ),
     c.ReleaseVolumes: CommandSpec(
         volumes.release, audit_descriptions.vm_resource, check_proposer=permits.check_proposer
     ),
@@ -603,6 +608,10 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}"),
     ha.NoteOutageWait: CommandSpec(waits.note_outage, ""),
     ha.EndFailoverWait: CommandSpec(waits.end, "cluster/ha", waits.end_audit_fields),
+    ha.NoteHostFailure: CommandSpec(host_failures.note, "node/{0.node}"),
+    ha.ForgetHostFailures: CommandSpec(
+        host_failures.forget, "cluster/ha", host_failures.forget_audit_fields
+    ),
     ha.ExpireLease: CommandSpec(leases.expire, "node/{0.node}", leases.expire_audit_fields),
     RestartCrashedVm: CommandSpec(
         crashes.restart,

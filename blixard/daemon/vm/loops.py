@@ -44,12 +44,14 @@ from blixard.reconcile.live_copy.source import SourceFactory
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.pools.access import PoolAccess
+from blixard.reconcile.pools.space_meter import SpaceMeter
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.recovery.catch_up_loop import CatchUpLoop
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
 from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
+from blixard.reconcile.vm.logins import LoginLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.vm.retention_loop import RetentionLoop
 from blixard.reconcile.volume_files import VolumeFiles
@@ -133,6 +135,7 @@ class VmLoops:
                 layout, backend, images.path, promotion_policy, pools.find_layout
             ),
             gate=gate,
+            stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             bulk=node.bulk,
             fencing=fencing,
             live_copies=self._live_copies,
@@ -173,7 +176,6 @@ class VmLoops:
                 cluster_concurrency=limits.cluster_at_once,
                 mib_per_second=limits.max_mib_per_second,
                 compression=limits.compression,
-                stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             ),
             on_failure=on_failure,
         )
@@ -214,6 +216,7 @@ class VmLoops:
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
+        self._logins = LoginLoop(ports, on_failure=on_failure)
         self._devices = DeviceLoop(ports, on_failure=on_failure)
         self._cpus = CpuLoop(ports, on_failure=on_failure)
         self._full_disks = FullDiskLoop(ports, on_failure=on_failure)
@@ -258,6 +261,7 @@ class VmLoops:
             pending_changes=ports.pending_changes,
             strays=self._strays,
             pools=pools,
+            space_meter=SpaceMeter(pools, ports.now_ms, on_failure=on_failure),
             descriptions=ports.descriptions,
             captures=ports.captures,
             find_lost_disks=self._vms.find_lost_disks,
@@ -301,6 +305,7 @@ class VmLoops:
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
+        self._logins.start()
         self._full_disks.start()
         self._retention.start()
         self._devices.start()
@@ -317,6 +322,7 @@ class VmLoops:
             self._vms,
             self._migrations,
             self._crash_restarts,
+            self._logins,
             self._full_disks,
         )
         await asyncio.gather(*(loop.close() for loop in loops))
@@ -333,6 +339,7 @@ class VmLoops:
                 self._migrations,
                 self._autostart,
                 self._crash_restarts,
+                self._logins,
                 self._full_disks,
                 self._no_quorum_starter,
                 self._old_disks,
@@ -348,6 +355,7 @@ class VmLoops:
                 self._pools,
                 self._volumes,
                 self._disk_space,
+                self.guest_ports.space_meter,
                 self._nat,
                 self._networks,
                 self._security_groups,

@@ -64,6 +64,7 @@ from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.live_copy import CancelLiveCopy, FinishLiveCopy, ReportLiveCopy
 from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.logins import LoginChange, ReportLogins
 from blixard.model.replicated.lost_disks import ReplaceLostDisk
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.maintenance import (
@@ -157,7 +158,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
 
     `user_data` is the new user-data, None to remove it, or UNSET to keep it. The scheduler builds
     the command with the user-data as clear text in `spec`. Before proposing the command, the node
-    encrypts that text and moves it to `user_data`.
+    encrypts that text and moves it to `user_data`. `logins` is set if the guest has booted.
 
     `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
     needs: see :mod:`blixard.state.vm.tenant_transfer`. `platform` is the number of the CPU baseline
@@ -184,6 +185,7 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     again: bool | UnsetType = UNSET
     drivers_sha256: str | UnsetType = UNSET
     backup_transfer: BackupTransfer | UnsetType = UNSET
+    logins: LoginChange | UnsetType = UNSET
 
     def drivers_after(self, vm: VmRecord) -> str | UnsetType:
         """Return the SHA-256 of the drivers image that the VM has after the change."""
@@ -209,11 +211,16 @@ class RemoveVm(Value, frozen=True, tag="remove_vm"):
 
 
 class ReportVm(Value, frozen=True, tag="report_vm"):
-    """Reports a VM's observed state. Proposed by the VM's node."""
+    """Reports a VM's observed state. Proposed by the VM's node.
+
+    `fenced` means that the guest has failed because the guard killed it when the lease ended.
+    """
 
     uuid: str
     report: VmReport
     unexamined: bool | UnsetType = UNSET
+    shutdown_overdue: bool | UnsetType = UNSET
+    fenced: bool | UnsetType = UNSET
 
 
 class PutImage(Value, frozen=True, tag="put_image"):
@@ -684,7 +691,7 @@ class CordonNode(Value, frozen=True, tag="cordon_node"):
 
 
 class UncordonNode(Value, frozen=True, tag="uncordon_node"):
-    """Uncordons a node, and ends any drain of it that is in progress."""
+    """Uncordons a node, ends any drain of it, and trusts its host again if that is unstable."""
 
     node: str
 
@@ -768,6 +775,7 @@ Body = (
     | FinishLiveCopy
     | CancelLiveCopy
     | ReportLiveChange
+    | ReportLogins
     | ReportLayout
     | CloneMade
     | ImportVm
@@ -853,6 +861,8 @@ Body = (
     | ha.SetHaArmed
     | ha.NoteOutageWait
     | ha.EndFailoverWait
+    | ha.NoteHostFailure
+    | ha.ForgetHostFailures
     | crashes.RestartCrashedVm
     | bmc.PutBmc
     | bmc.DropBmc

@@ -39,6 +39,7 @@ from blixard.scheduler.vm import (
     ha_checks,
     hardware,
     identity,
+    logins,
     nics,
     spec_checks,
     static_addresses,
@@ -58,7 +59,7 @@ from blixard.scheduler.vm.tenant_transfer import (
 from blixard.state.access import vm_limits
 from blixard.state.cluster import ClusterState
 from blixard.state.pools.failover import ha_warnings
-from blixard.state.vm import retention
+from blixard.state.vm import restarts, retention
 from blixard.state.vm.snapshots import volume_change_blocker
 
 _EMPTY = VmSpec()
@@ -68,6 +69,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     """The desired state of one VM, as requested by a caller.
 
     - `given`: the fields of `spec` that the caller set.
+    - `stop_timeout_seconds`: when a guest that has not shut down is powered off; 0 for never.
     - `action`: RESUME or RESET. `state` is then STARTED, but a VM that is off is refused instead of
       started.
     - `clone_of`: the name of the VM to clone, if this VM does not exist yet.
@@ -90,6 +92,10 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `add_labels`, `remove_labels`: changes to single labels, which leave the others unchanged.
     - `selector`: labels for which an existing VM must not have other values.
     - `may_move_volumes`: the caller first moves the volumes that `moves_before` returns.
+    - `distrusts_report`: request a start even if the guest was last reported as running.
+    - `allow_unprotected`: turn high availability on even if the VM cannot fail over.
+    - `first_boot_only`: a booted guest does not get the SSH keys and the password of the user-data.
+    - `compare_user_data`: set if `user_data` is given for a VM that may exist.
     """
 
     spec: VmSpec
@@ -118,6 +124,10 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     backups_from: str = ""
     log_position: DataVersion = UNVERSIONED
     may_move_volumes: bool = False
+    distrusts_report: bool = False
+    allow_unprotected: bool = False
+    first_boot_only: bool = False
+    compare_user_data: logins.CompareUserData | None = None
 
 
 @dataclass(frozen=True)
@@ -130,9 +140,6 @@ class _PowerChange:
 
 
 _ON = frozenset({VmState.RUNNING, VmState.STARTING, VmState.MIGRATING})
-
-_UPDATE_ACTIONS = {"user_data": "update user_data, which cloud-init reads only at first boot"}
-"""Action texts for updates whose effect is not obvious from the field name."""
 
 _NO_TRANSFER = TenantTransfer((), ())
 _START = _PowerChange("start", Power.RUNNING)
@@ -171,6 +178,7 @@ class VmPlan(Struct, frozen=True, kw_only=True):
     after: DeclaredVm | None = None
     actions: tuple[str, ...] = ()
     reboot_required: bool = False
+    restart_fields: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     nodes: tuple[NodeVerdict, ...] = ()
 
@@ -310,6 +318,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         platform.check_cpu_model(spec, state.nodes[record.node])
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         ha_checks.check_cluster(state, record.node)
+        if not desired.allow_unprotected:
+            ha_checks.check_protectable(state, replace(record, spec=spec))
     path_warnings: tuple[str, ...] = ()
     if spec.protect.copies > record.spec.protect.copies:
         path_warnings = check_replication(state, record.node, spec.protect.copies)
@@ -350,20 +360,20 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     backups = plan_backup_transfer(
         state, record, desired.backups_from, new_owner or owner, desired.log_position
     )
+    login_plan = _plan_logins(state, record, desired)
+    if login_plan.change and not user_data_changed:
+        retried = list(dict.fromkeys([*retried, "user_data"]))
     if (
         not (changed or retried or backups)
         and power_change is None
         and not new_owner
         and same_platform_and_home
     ):
-        reboot_required = on and record.reboot_required
-        return VmPlan(body=None, before=before, after=before, reboot_required=reboot_required)
-    actions = [_UPDATE_ACTIONS.get(field.name, f"update {field.name}") for field in changed]
+        return _with_restart(VmPlan(body=None, before=before, after=before), record, None)
+    actions = [f"update {field.name}" for field in changed]
     actions += [f"update {name}" for name in retried]
-    needs_reboot = any(change_of(field, record.spec, spec) is Change.REBOOT for field in changed)
     if new_platform is not msgspec.UNSET:
         actions.append("update platform")
-        needs_reboot = True
     if home is not msgspec.UNSET:
         actions.append("update home")
         before = before._replace(home=record.home or ANY_NODE)
@@ -375,7 +385,6 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         actions += transfer.actions
         before = before._replace(tenant=record.owner)
     actions += [f"take the backups and old disks from tenant {backups.source}"] if backups else []
-    rebooted = power_change is _STOP or power_change is _RESTART
     body = c.ChangeVm(
         uuid=record.uuid,
         expect_revision=record.revision,
@@ -393,17 +402,20 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         tenant=new_owner or msgspec.UNSET,
         backup_transfer=backups or msgspec.UNSET,
         home=home,
+        logins=login_plan.change,
     )
     power = current_power if power_change is None else power_change.power
     fingerprint = desired.user_data if user_data_changed else record.user_data_fingerprint
-    return VmPlan(
+    identity.check_new_seed(
+        record.spec, spec, had_user_data=bool(before.user_data), has_user_data=bool(fingerprint)
+    )
+    planned = VmPlan(
         body=body,
         before=before,
         after=DeclaredVm(
             spec, power, fingerprint, new_owner, "" if home is msgspec.UNSET else desired.home
         ),
         actions=tuple(actions),
-        reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
         warnings=(
             *transfer.warnings,
             *request_warnings(state, record, body),
@@ -413,16 +425,34 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *path_warnings,
             *pool_warnings,
             *identity.change_warnings(record.spec, spec),
-            *(identity.user_data_warnings(record) if user_data_changed else ()),
+            *login_plan.warnings,
             *static_addresses.change_warnings(record.spec, spec),
-            *identity.seed_warnings(
-                record.spec,
-                spec,
-                had_user_data=bool(before.user_data),
-                has_user_data=bool(fingerprint),
-            ),
         ),
     )
+    predicted = restarts.predict(state, record, spec, changed, new_platform)
+    return _with_restart(planned, predicted, power_change)
+
+
+def _plan_logins(state: ClusterState, record: VmRecord, desired: DesiredVm) -> logins.LoginPlan:
+    only = desired.first_boot_only
+    if desired.compare_user_data is None or not logins.needs_comparison(
+        record, desired.user_data, first_boot_only=only
+    ):
+        return logins.LoginPlan()
+    difference = desired.compare_user_data(record)
+    return logins.plan_logins(state, record, difference, first_boot_only=only)
+
+
+def _with_restart(planned: VmPlan, vm: VmRecord, power_change: _PowerChange | None) -> VmPlan:
+    """Add the restart that `vm` still needs once the power change has been carried out."""
+    if power_change is _STOP:
+        return planned
+    if power_change is _RESTART or power_change is _START:
+        first = vm.first_static_address
+        if first is msgspec.UNSET or first.starts_left == 1:
+            return planned
+        return replace(planned, reboot_required=True, restart_fields=("nics",))
+    return replace(planned, reboot_required=vm.reboot_required, restart_fields=vm.restart_fields)
 
 
 def _new_home_node(record: VmRecord, desired: DesiredVm) -> str | msgspec.UnsetType:
@@ -465,7 +495,8 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if "nics" in values:
         wanted = nics.assign_macs(state, record.name, values["nics"], record.spec.nics)
         values["nics"] = addresses.assign_addresses(state, state.nodes[record.node], record, wanted)
-    return replace(record.spec, **values)
+    spec = replace(record.spec, **values)
+    return spec if spec.ha is record.spec.ha else ha_checks.with_crash_restart(spec, desired.given)
 
 
 def is_equivalent(record: VmRecord, name: str, value: object) -> bool:
@@ -515,9 +546,16 @@ def _power_change(
             raise _not_running_error(record, "paused")
         return _PAUSE
     if desired.state is DesiredState.STARTED:
+        # After a failed stop or restart, only a new request ends what is left of it.
+        if record.has_overdue_shutdown or (
+            desired.distrusts_report and is_reported_running(record)
+        ):
+            return _START
         return {Power.STOPPED: _START, Power.PAUSED: _START_PAUSED}.get(current_power)
     if desired.state is DesiredState.STOPPED:
-        escalates = desired.force and not record.stop_force and record.state is VmState.STOPPING
+        sets_deadline = desired.stop_timeout_seconds and not record.stop_timeout_seconds
+        is_harder = (desired.force or sets_deadline) and not record.stop_force
+        escalates = is_harder and record.state is VmState.STOPPING
         is_unknown = record.state is VmState.UNKNOWN
         return (
             _STOP
@@ -528,6 +566,11 @@ def _power_change(
             else None
         )
     return _RESTART if desired.state is DesiredState.RESTARTED else None
+
+
+def is_reported_running(record: VmRecord) -> bool:
+    """Return whether only the last report says that a start has nothing to do."""
+    return record.settled and record.state is VmState.RUNNING
 
 
 def _is_unexpectedly_off(record: VmRecord) -> bool:

@@ -16,7 +16,13 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmState
 from blixard.scheduler.plan import current_name, plan_vm
-from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields, name_in_use_error
+from blixard.scheduler.vm.update import (
+    DesiredVm,
+    VmPlan,
+    given_fields,
+    is_reported_running,
+    name_in_use_error,
+)
 from blixard.scheduler.vm.volume_moves import moves_before
 from blixard.services.authz.forbidden_nodes import forbidden_nodes_for_new_vm
 from blixard.services.base.context import CallContext, Decision
@@ -30,10 +36,12 @@ from blixard.services.importing.adopt import adopt_vm
 from blixard.services.importing.archive import import_vm
 from blixard.services.replication.last_copies import check_replication_change
 from blixard.services.views import records as views
+from blixard.services.vm.logins import with_comparison
 from blixard.services.vm.transfer_warnings import transfer_warnings
 from blixard.services.vm.volume_moves import commit_with_volumes, dry_run
 from blixard.services.vm.wait import wait_vm
 from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 
 
@@ -44,6 +52,7 @@ class _ApplyMemo(Value, frozen=True):
     after: str
     actions: tuple[str, ...]
     reboot_required: bool
+    restart_fields: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class VmService:
@@ -67,6 +76,7 @@ class VmService:
             user_data=ctx.node_ctx.secrets.fingerprint(request.spec.user_data),
             tenant=ctx.new_vm_owner(),
             excluded_nodes=forbidden_nodes_for_new_vm(ctx, request.spec),
+            allow_unprotected=request.allow_unprotected,
         )
         warnings: tuple[str, ...] = ()
 
@@ -134,8 +144,11 @@ class VmService:
             add_labels=request.add_labels,
             remove_labels=request.remove_labels,
             home=request.home,
+            allow_unprotected=request.allow_unprotected,
             may_move_volumes=True,
+            first_boot_only=request.first_boot_only,
         )
+        desired = await with_comparison(ctx.node_ctx, desired)
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
         transfer = await transfer_warnings(ctx, desired)
@@ -149,7 +162,9 @@ class VmService:
             given=given_fields(request.spec, request.update_mask),
             state=request.state or DesiredState.PRESENT,
             force=request.force,
-            stop_timeout_seconds=request.stop_timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
+            stop_timeout_seconds=_power_off_seconds(
+                ctx, request.stop_timeout_seconds, is_deletion=request.state is DesiredState.ABSENT
+            ),
             clone_of=request.clone_of,
             from_snapshot=request.from_snapshot,
             new_name=request.new_name,
@@ -165,7 +180,10 @@ class VmService:
             remove_labels=request.remove_labels,
             selector=request.selector,
             explain=request.dry_run,
+            allow_unprotected=request.allow_unprotected,
+            first_boot_only=request.first_boot_only,
         )
+        desired = await with_comparison(ctx.node_ctx, desired)
         if not request.data_lost:
             await check_replication_change(ctx.node_ctx, desired)
         node_ctx = ctx.node_ctx
@@ -206,7 +224,9 @@ class VmService:
 
     async def start_vm(self, ctx: CallContext, request: r.StartVmRequest) -> r.VmReply:
         """Request a start. Does nothing if the VM is running."""
-        return await self._change(ctx, _desired_power(request.name, DesiredState.STARTED))
+        desired = _desired_power(request.name, DesiredState.STARTED)
+        distrusts_report = await _may_be_booting(ctx.node_ctx, request.name)
+        return await self._change(ctx, replace(desired, distrusts_report=distrusts_report))
 
     async def pause_vm(self, ctx: CallContext, request: r.PauseVmRequest) -> r.VmReply:
         """Request a pause. Does nothing if the VM is already paused, for any reason."""
@@ -229,21 +249,21 @@ class VmService:
             given=frozenset(),
             state=DesiredState.RESTARTED,
             force=request.force,
-            stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
+            stop_timeout_seconds=_power_off_seconds(ctx, request.timeout_seconds),
         )
         return await self._change(ctx, desired)
 
     async def stop_vm(self, ctx: CallContext, request: r.StopVmRequest) -> r.VmReply:
         """Request a graceful stop.
 
-        The guest is powered off when the timeout expires, or immediately if `force` is set.
+        The guest is powered off only after a given timeout, or immediately if `force` is set.
         """
         desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
             state=DesiredState.STOPPED,
             force=request.force,
-            stop_timeout_seconds=request.timeout_seconds or ctx.node_ctx.stop_timeout_seconds,
+            stop_timeout_seconds=_power_off_seconds(ctx, request.timeout_seconds),
         )
         return await self._change(ctx, desired)
 
@@ -358,6 +378,25 @@ def _at_log_position(ctx: CallContext, desired: DesiredVm) -> DesiredVm:
     return replace(desired, log_position=ctx.node_ctx.backup_ports.log_position())
 
 
+async def _may_be_booting(node_ctx: NodeContext, name: str) -> bool:
+    """Return whether the report of a running guest may be from before a boot of its host."""
+    vm, exchange = node_ctx.state.vm(name), node_ctx.power_progress
+    if vm is None or not is_reported_running(vm) or unreachable_reason(node_ctx.state, vm.node):
+        return False
+    if vm.node == node_ctx.node:
+        return not exchange.own.knows_starts
+    progress = (await exchange.ask([vm.node])).get(vm.node)
+    return progress is None or not progress.knows_starts
+
+
+def _power_off_seconds(ctx: CallContext, requested: int, *, is_deletion: bool = False) -> int:
+    """Return when a guest that has not shut down is powered off, or 0 for never."""
+    # A node of the last release would take 0 for an immediate power-off.
+    if is_deletion or not upgrade_is_finished(ctx.node_ctx.state):
+        return requested or ctx.node_ctx.stop_timeout_seconds
+    return requested
+
+
 def _desired_power(name: str, state: DesiredState, action: PowerAction | None = None) -> DesiredVm:
     return DesiredVm(spec=VmSpec(name=name), given=frozenset(), state=state, action=action)
 
@@ -394,6 +433,7 @@ def _build_memo(planned: VmPlan) -> _ApplyMemo:
         after=before if planned.after is planned.before else views.vm_yaml(planned.after),
         actions=planned.actions,
         reboot_required=planned.reboot_required,
+        restart_fields=planned.restart_fields or msgspec.UNSET,
     )
 
 
@@ -407,4 +447,5 @@ def _apply_reply(
         actions=memo.actions,
         vm=None if record is None else views.vm(record, node_ctx.state),
         reboot_required=memo.reboot_required,
+        restart_fields=memo.restart_fields or (),
     )

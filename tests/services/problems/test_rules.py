@@ -34,10 +34,11 @@ from blixard.model.replicated.commands import PutPlatform
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.devices import PutDeviceClass, ReportDevices
 from blixard.model.replicated.disk_damage import MISSING, DiskDamageRecord
-from blixard.model.replicated.ha import SetHaArmed
+from blixard.model.replicated.ha import HostFailure, LeaseRecord, SetHaArmed
 from blixard.model.replicated.health import BridgeLink, LinkFault, LinkRole, NodeHealth
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.live_copy import LiveCopy
+from blixard.model.replicated.logins import Accounts, LoginRecord, Logins
 from blixard.model.replicated.maintenance import AcquireMaintenanceLock
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.networks import PutNetwork
@@ -312,6 +313,9 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("node_unreachable", "node/n2", "blixard doctor", [lose("n2")]),
     ("node_unreachable", "node/n2", "join the host again", [recover_on_n1]),
     ("node_unhealthy", "node/n2", "libvirtd", [put("health", "n2", NodeHealth(hypervisor="hung"))]),
+    ("node_unstable", "node/n2", "node uncordon n2",
+     [put("leases", "n1", LeaseRecord("n1")),
+      put("leases", "n2", LeaseRecord("n2", failures=(HostFailure(0, 0, 0),) * 2))]),
     ("link_down", "node/n1", "between n1 and n2", [fail_link(0)]),
     ("link_loses_packets", "node/n1", "error counters", [fail_link(0, loss_percent=30)]),
     ("link_drops_large_packets", "node/n1", "on that link to 9000", [fail_link(9000)]),
@@ -443,6 +447,9 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
      [put("volumes", "data", replace(DETACHED, move=VolumeMove("n1", "n2", "no space")))]),
     ("volume_move_failed", "volume/data", "previous pool",
      [World.add_pool, put("volumes", "data", NOT_MOVED)]),
+    ("vm_logins_pending", "vm/web", "qemu-guest-agent",
+     [vm(revision=3, logins=LoginRecord(Accounts(), Logins(password="b"), Logins(password="a"),
+                                        obstacle="no agent", obstacle_revision=3))]),
     ("vm_restart_required", "vm/web", "restart web",
      [report(boot_revision=1), vm(config_revision=2)]),
     ("old_disk", "old-disk/1a", "delete 1a", [old_disk()]),

@@ -28,9 +28,8 @@ options:
           - V(running) is an alias of V(started).
           - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
             VM cannot be paused.
-          - V(restarted) shuts the guest down within O(vms[].stop_timeout), or immediately with O(vms[].force=true),
-            and starts it again. A stopped VM is started. This is the only state that is not idempotent,
-            so the task always reports a change.
+          - V(restarted) shuts the guest down and starts it again. A stopped VM is started. This is the
+            only state that is not idempotent, so the task always reports a change.
           - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
             shut down within O(vms[].stop_timeout), or immediately with O(vms[].force=true).
           - The default is V(present).
@@ -152,6 +151,9 @@ options:
           - This option, O(vms[].password), O(vms[].packages) and O(vms[].user_data) are combined into
             the VM's user data, which cloud-init applies at the first boot. A task that sets any of these
             options replaces the VM's entire user data.
+          - A guest that has booted gets changed keys and a changed password through its guest agent.
+            Keys that were added inside the guest stay. If the guest is stopped or has no agent, the change
+            stays pending, and a task that waits fails. See O(vms[].first_boot_only).
           - Lists are merged with the lists in O(vms[].user_data). For single values, O(vms[].user_data)
             takes precedence.
         type: list
@@ -168,7 +170,14 @@ options:
           - Packages that cloud-init installs at the first boot. See O(vms[].ssh_keys).
         type: list
         elements: str
-      disks: &id011
+      first_boot_only: &id011
+        description:
+          - Store changed user data for the next first boot only, such as after a rebuild. A guest that
+            has booted keeps its SSH keys and password, and needs no guest agent.
+          - The default is V(false).
+        type: bool
+        version_added: 0.20.0
+      disks: &id012
         description:
           - The complete list of volumes to attach as additional disks. Volumes that are not listed are
             detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
@@ -207,7 +216,7 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
-      placement: &id012
+      placement: &id013
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
             VM, and the task warns if it removes a rule by omitting it. Changing the rules does not migrate
@@ -239,7 +248,7 @@ options:
             description:
               - Labels that the node must have.
             type: dict
-      protect: &id013
+      protect: &id014
         description:
           - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
             Replicas are placed in other zones if possible.
@@ -261,7 +270,7 @@ options:
             type: str
             aliases:
               - every_seconds
-      on_image_change: &id014
+      on_image_change: &id015
         description:
           - What to do if the VM exists with another image than O(vms[].image).
           - V(rebuild) applies the other options, shuts the guest down, gives the VM a new root disk,
@@ -278,25 +287,32 @@ options:
           - fail
           - rebuild
         version_added: 0.18.0
-      force: &id015
+      force: &id016
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      data_lost: &id016
+      data_lost: &id017
         description:
           - Turn replication off even if a replica is the best reachable copy of the VM, because the VM's
             own disks are lost, damaged or unreachable.
           - The default is V(false).
         type: bool
         version_added: 0.17.0
-      stop_timeout: &id017
+      allow_unprotected: &id018
         description:
-          - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
-            by the node.
+          - Turn O(vms[].ha) on even if the VM cannot fail over, for lack of room or of a safe pool.
+          - The default is V(false).
+        type: bool
+        version_added: 0.20.0
+      stop_timeout: &id019
+        description:
+          - Seconds after which a guest that has not shut down is powered off. Without this option, the
+            guest gets the time that its node sets. V(stopped) and V(restarted) then fail and leave the
+            guest running, and V(absent) powers it off.
         type: int
-      wait_for: &id018
+      wait_for: &id020
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -326,11 +342,11 @@ options:
           - applied
           - copied
           - cloud_init
-      wait_for_console: &id019
+      wait_for_console: &id021
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id020
+      node: &id022
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -342,7 +358,7 @@ options:
           - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
             VM is placed automatically.
         type: str
-      clone_of: &id021
+      clone_of: &id023
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the hardware of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -358,21 +374,21 @@ options:
             copies are created.
           - This option is ignored if O(vms[].name) exists, and with O(vms[].state=absent).
         type: str
-      from_snapshot: &id022
+      from_snapshot: &id024
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
-      description: &id023
+      description: &id025
         description:
           - Free-form description of the VM, which may have several lines.
         type: str
-      deletion_protection: &id024
+      deletion_protection: &id026
         description:
           - Refuse to delete the VM, or to replace it from a backup. Clones do not inherit this.
           - To delete a protected VM, set V(false) in an earlier task.
         type: bool
         version_added: 0.14.0
-      vcpus: &id025
+      vcpus: &id027
         description:
           - Number of virtual CPUs. An increase up to O(vms[].max_vcpus) applies to a running guest immediately.
             Other changes take effect at the next start.
@@ -380,7 +396,7 @@ options:
         type: int
         aliases:
           - cores
-      memory: &id026
+      memory: &id028
         description:
           - Memory of the guest. The default rises to the minimum that the image asks for. A change up
             to O(vms[].max_memory) applies to a running guest immediately. Other changes take effect at
@@ -388,21 +404,21 @@ options:
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is V(1024).
           - A live change uses the guest's balloon driver, which Linux includes.
         type: str
-      max_vcpus: &id027
+      max_vcpus: &id029
         description:
           - Maximum number of virtual CPUs that the guest can have without a restart. Changes take effect
             at the next start.
           - The default for a new VM is O(vms[].vcpus).
           - V(0) means the same as O(vms[].vcpus).
         type: int
-      max_memory: &id028
+      max_memory: &id030
         description:
           - Maximum memory that the guest can have without a restart. The node must have this much memory.
             Changes take effect at the next start.
           - In MiB or with a unit, such as V(512MiB) or V(2GiB). The default for a new VM is O(vms[].memory).
           - V(0) means the same as O(vms[].memory).
         type: str
-      cpu_model: &id029
+      cpu_model: &id031
         description:
           - 'CPU that the guest sees: a named model such as EPYC-Rome, or host for the host''s CPU with
             all features. The VM runs only on nodes that support the model. Empty: the cluster''s CPU
@@ -410,20 +426,6 @@ options:
           - C(blixard cluster platform --cpu-models) lists the models.
         type: str
         version_added: 0.14.0
-      cpu_weight: &id030
-        description:
-          - 'Share of CPU time while the host''s CPUs are busy, relative to the other guests: 10 to 10000.
-            0: the normal weight of 100. A change applies to a running guest immediately.'
-          - The default for a new VM is V(0).
-        type: int
-        version_added: 0.20.0
-      cpu_limit: &id031
-        description:
-          - 'Limit for the host CPU time that the VM uses, in CPUs, such as 0.5. 0: no limit. A change
-            applies to a running guest immediately.'
-          - The default for a new VM is V(0.0).
-        type: float
-        version_added: 0.20.0
       image: &id032
         description:
           - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects
@@ -514,8 +516,9 @@ options:
         type: str
       user_data: &id043
         description:
-          - cloud-init user-data. The guest reads it at the first boot, and again after 'cloud-init clean'
-            is run in the guest. It is stored encrypted and shown only as a fingerprint.
+          - cloud-init user-data, which the guest reads at the first boot. Later changes of SSH keys and
+            the password reach the guest through its agent. It is stored encrypted and shown only as a
+            fingerprint.
           - 'Either a C(#cloud-config) document or a script. A mapping is converted to YAML that begins
             with C(#cloud-config). A mapping with the key C(ignition) is converted to JSON, and a Talos
             configuration to YAML without that header. Butane is refused: convert it to Ignition''s JSON
@@ -768,7 +771,8 @@ options:
         version_added: 0.12.0
       on_crash: &id070
         description:
-          - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.'
+          - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.
+            Turning high availability on selects restart, unless this setting is given too.'
           - The default for a new VM is V(stop).
           - A crash means that QEMU dies or the guest panics. A guest that shuts itself down stays off.
         type: str
@@ -798,6 +802,27 @@ options:
             a higher O(vms[].autostart_order).
           - In seconds. The default for a new VM is V(0).
         type: int
+      former_name:
+        description:
+          - If only a VM with this name exists, rename that VM to O(vms[].name). If neither VM exists,
+            the VM is created.
+          - The entry fails if both VMs exist, unless the rename is done and the former name now belongs
+            to a VM of another set or tenant.
+        type: str
+        version_added: 0.20.0
+      former_tenant:
+        description:
+          - If the VM belongs to this tenant, transfer it to O(vms[].tenant) as O(blixard.core.blixard_vm#module:new_tenant)
+            does, and move it into this set.
+          - The caller must be authorized for both tenants until the VM has been transferred.
+        type: str
+        version_added: 0.20.0
+      former_selector:
+        description:
+          - The O(selector) of the VM's former set. If the VM has all of these labels, the labels of this
+            set replace them.
+        type: dict
+        version_added: 0.20.0
   defaults:
     suboptions:
       state: *id001
@@ -810,27 +835,27 @@ options:
       ssh_keys: *id008
       password: *id009
       packages: *id010
-      disks: *id011
-      placement: *id012
-      protect: *id013
-      on_image_change: *id014
-      force: *id015
-      data_lost: *id016
-      stop_timeout: *id017
-      wait_for: *id018
-      wait_for_console: *id019
-      node: *id020
-      clone_of: *id021
-      from_snapshot: *id022
-      description: *id023
-      deletion_protection: *id024
-      vcpus: *id025
-      memory: *id026
-      max_vcpus: *id027
-      max_memory: *id028
-      cpu_model: *id029
-      cpu_weight: *id030
-      cpu_limit: *id031
+      first_boot_only: *id011
+      disks: *id012
+      placement: *id013
+      protect: *id014
+      on_image_change: *id015
+      force: *id016
+      data_lost: *id017
+      allow_unprotected: *id018
+      stop_timeout: *id019
+      wait_for: *id020
+      wait_for_console: *id021
+      node: *id022
+      clone_of: *id023
+      from_snapshot: *id024
+      description: *id025
+      deletion_protection: *id026
+      vcpus: *id027
+      memory: *id028
+      max_vcpus: *id029
+      max_memory: *id030
+      cpu_model: *id031
       image: *id032
       disk: *id033
       cdrom: *id034

@@ -330,6 +330,7 @@ MODULES = {
         'name': {'type': 'str'},
         'include_witness': {'type': 'bool', 'default': False},
         'usage': {'type': 'str', 'choices': ['now', 'hour', 'day', 'week', 'month', 'year']},
+        'space': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': False},
         'can_miss': {'type': 'int', 'default': 0},
         'wait_timeout': {'type': 'float', 'default': 300.0},
@@ -593,6 +594,7 @@ MODULES = {
         'ssh_keys': {'type': 'list', 'elements': 'str'},
         'password': {'type': 'str'},
         'packages': {'type': 'list', 'elements': 'str'},
+        'first_boot_only': {'type': 'bool', 'default': False},
         'disks': {
             'type': 'list',
             'elements': 'dict',
@@ -620,6 +622,7 @@ MODULES = {
         'on_image_change': {'type': 'str', 'default': 'fail', 'choices': ['fail', 'rebuild']},
         'force': {'type': 'bool', 'default': False},
         'data_lost': {'type': 'bool', 'default': False},
+        'allow_unprotected': {'type': 'bool', 'default': False},
         'stop_timeout': {'type': 'int'},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
@@ -764,6 +767,7 @@ MODULES = {
         'labels': {'type': 'dict'},
         'tenant': {'type': 'str'},
         'usage': {'type': 'str', 'choices': ['now', 'hour', 'day', 'week', 'month', 'year']},
+        'space': {'type': 'bool', 'default': False},
     },
     'blixard_vm_live_copy': {
         'name': {'type': 'str', 'required': True},
@@ -852,6 +856,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
@@ -879,6 +884,7 @@ MODULES = {
                 'on_image_change': {'type': 'str', 'choices': ['fail', 'rebuild']},
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
+                'allow_unprotected': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',
@@ -995,6 +1001,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
@@ -1022,6 +1029,7 @@ MODULES = {
                 'on_image_change': {'type': 'str', 'choices': ['fail', 'rebuild']},
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
+                'allow_unprotected': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',
@@ -1098,10 +1106,15 @@ MODULES = {
                 'autostart': {'type': 'str', 'choices': ['previous', 'always', 'never']},
                 'autostart_order': {'type': 'int'},
                 'autostart_delay': {'type': 'int'},
+                'former_name': {'type': 'str'},
+                'former_tenant': {'type': 'str'},
+                'former_selector': {'type': 'dict'},
             },
         },
         'selector': {'type': 'dict'},
         'purge': {'type': 'bool', 'default': False},
+        'delete_disks': {'type': 'bool', 'default': False},
+        'purge_except': {'type': 'list', 'elements': 'str'},
         'concurrency': {'type': 'int', 'default': 8},
         'fail_fast': {'type': 'bool', 'default': False},
         'wait': {'type': 'bool', 'default': True},
@@ -1124,6 +1137,7 @@ MODULES = {
         'node': {'type': 'str'},
         'vm': {'type': 'str'},
         'tenant': {'type': 'str'},
+        'space': {'type': 'bool', 'default': False},
     },
 }
 """Module -> its other options."""

@@ -81,6 +81,7 @@ class LevelAwaitsAllHosts(Check):
 INVARIANTS = (
     NoSplitBrain,
     DrainedHostIsEmpty,
+    CoresHaveOneUser,
     DrillsBlameOnlyDamage,
     ErrorsAreActionable,
     LevelAwaitsAllHosts,

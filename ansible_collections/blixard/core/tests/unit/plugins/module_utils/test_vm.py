@@ -141,6 +141,8 @@ def test_a_rename_is_only_planned_in_check_mode(api, client):
     assert run(client, True, new_name="shop")["msg"] == "web1 would be renamed"
     api.script(APPLY, reply(applied(False, vm())))
     assert run(client, new_name="shop")["msg"] == "shop is already up to date"
+    api.script(APPLY, reply(applied(False, vm())))
+    assert run(client, True, new_name="shop")["msg"] == "shop is already up to date"
 
 
 def test_a_vm_is_moved_to_another_tenant_in_one_call(api, client):
@@ -148,7 +150,7 @@ def test_a_vm_is_moved_to_another_tenant_in_one_call(api, client):
     api.script(APPLY, reply(applied(True, vm(), actions=[action])))
     result = run(client, tenant="lab", new_tenant="acme")
     assert (api.of(APPLY)[0]["tenant"], api.of(APPLY)[0]["new_tenant"]) == ("lab", "acme")
-    assert result["msg"].startswith("web1 moved on demo1 in ")
+    assert result["msg"].startswith("web1 transferred to tenant acme in ")
 
 
 def test_a_started_vm_is_waited_for_and_reported(api, client):
@@ -250,18 +252,18 @@ def test_reports(api, client, given, reply_changes, text):
     assert run(client, **given)["msg"].startswith(text)
 
 
-def test_a_pending_restart_is_said(api, client):
-    api.script(APPLY, reply(applied(True, vm(), actions=["update"], reboot_required=True)))
+@pytest.mark.parametrize("field, is_said", [("vcpus", True), ("labels", False)])
+def test_a_pending_restart_is_said_by_the_task_that_causes_it(api, client, field, is_said):
+    pending = {"reboot_required": True, "restart_fields": ["vcpus"]}
+    api.script(APPLY, reply(applied(True, vm(), actions=["update " + field], **pending)))
     result = run(client)
-    assert result["msg"].endswith("; some changes take effect at the next start")
-    assert result["reboot_required"]
+    assert result["msg"].endswith("; the change of vcpus takes effect at the next start") is is_said
+    assert (result["reboot_required"], result["restart_fields"]) == (True, ["vcpus"])
 
 
-def test_new_user_data_does_not_pass_for_applied(api, client):
-    actions = ["update user_data, which cloud-init reads at a first boot alone"]
-    api.script(APPLY, reply(applied(True, vm(), actions=actions, warnings=["line 3: a tab"])))
+def test_warnings_about_user_data_are_passed_on(api, client):
+    api.script(APPLY, reply(applied(True, vm(), actions=["update user_data"], warnings=["line 3: a tab"])))
     result = run(client, user_data="#cloud-config\n")
-    assert result["msg"].endswith("; the user data takes effect at the next first boot")
     assert result["warnings"] == ["line 3: a tab"]
 
 

@@ -25,9 +25,9 @@ async def test_a_vm_migrates_to_a_host_on_which_its_cpu_is_taken(
     for host in cluster.hosts.values():
         host.backend.topology = topology(3)
     await cluster.until(lambda: len(cluster.state.cpu_topologies) == 2)
-    await cluster.add_vm("web", "--node node1")
-    await cluster.add_vm("db", "--node node1 --dedicated-cpus --cpu-weight 200 --cpu-limit 0.5")
-    await cluster.add_vm("rival", "--node node2 --dedicated-cpus")
+    await cluster.add_vm("web")
+    await cluster.add_vm("db", "--dedicated-cpus --cpu-weight 200 --cpu-limit 0.5")
+    await cluster.add_vm("rival", "--dedicated-cpus", node="node2")
     await until_pinned(cluster, "web", CpuPlacement(shared_cpus=(0, 2, 100, 102)))
 
     await cluster.run("vm migrate db --node node2")
