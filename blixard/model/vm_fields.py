@@ -1202,7 +1202,7 @@ FIELDS: tuple[Field, ...] = (
         ),
         example="200",
         change=Change.LIVE,
-        default=0,
+        default_text="the default of the tenant's quota, or the normal weight",
         minimum=cpu.WEIGHT_MIN,
         maximum=cpu.WEIGHT_MAX,
         redefines=True,

@@ -52,7 +52,7 @@ def test_the_file_never_grows_and_old_points_expire(tmp_path: Path) -> None:
     history, days = UsageHistory(tmp_path), range(0, 800 * 86_400, 86_400)
     for seconds in days:
         add(history, seconds)
-    assert (tmp_path / "usage/host.rings").stat().st_size == rings.FILE_BYTES == 96_544
+    assert (tmp_path / "usage/host.rings").stat().st_size == rings.FILE_BYTES == 95_984
     for usage_range, count in zip(UsageRange, (1, 1, 7, 30, 365), strict=True):
         assert offsets(read(history, usage_range, days[-1])) == list(days[-count:])
     assert not read(history, UsageRange.WEEK, days[-1] + 8 * 86_400).points

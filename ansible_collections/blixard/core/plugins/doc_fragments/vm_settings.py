@@ -75,6 +75,12 @@ options:
       - The default for a new VM is V(0.0).
     type: float
     version_added: 0.20.0
+  dedicated_cpus:
+    description:
+      - Give each virtual CPU a whole host core that no other guest uses, and keep the memory on the NUMA
+        node of those cores. Clones do not inherit this. Changes take effect at the next start.
+    type: bool
+    version_added: 0.20.0
   image:
     description:
       - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects the

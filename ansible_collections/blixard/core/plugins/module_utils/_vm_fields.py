@@ -63,6 +63,7 @@ SPEC_FIELDS = {
     'allow_duplicate_addresses': 'allow_duplicate_addresses',
     'cpu_weight': 'cpu_weight',
     'cpu_limit': 'cpu_limit',
+    'dedicated_cpus': 'dedicated_cpus',
 }
 """Option of blixard_vm -> field of VmSpec."""
 

@@ -1,0 +1,86 @@
+"""A real guest keeps its weight, its limit and a core of its own through moves and reverts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.hypervisor.host.cpu_topology import parse_cpu_list, read_topology
+from blixard.hypervisor.libvirt.domain.cpu_share import is_cgroup_v1
+from blixard.model.vm import Power, VmSpec, WaitCondition
+from tests.support.waiting import wait_until
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
+from tests.system.lab.moves.guest import boot_sector
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)]
+
+TIMEOUT_SECONDS = 180
+
+
+@pytest.fixture
+def env() -> Iterator[LabEnvironment]:
+    if sum(len(numa.cores) - 1 for numa in read_topology()) < 1:
+        pytest.skip("this machine has no core to dedicate")
+    with lab_environment("pytest-cpus") as lab:
+        yield lab
+
+
+def allowed_cpus(env: LabEnvironment, name: str, thread: str) -> set[int]:
+    """Return the host CPUs of a guest's threads whose names start with `thread`."""
+    script = (
+        f"cd /proc/$(cat /run/libvirt/qemu/{name}.pid)/task; "
+        f"for id in *; do grep -qs '^{thread}' $id/comm && "
+        "awk '/Cpus_allowed_list/ { print $2 }' $id/status; done; true"
+    )
+    lists = env.hosts[env.client().vm(name).node].run("sh", "-c", script).split()
+    return {cpu for text in lists for cpu in parse_cpu_list(text)}
+
+
+def share(env: LabEnvironment, name: str) -> tuple[float, int, int]:
+    """Return the relative weight, the total quota and the quota of each vCPU, from the cgroups."""
+    text = env.hosts[env.client().vm(name).node].run("virsh", "schedinfo", name)
+    values = dict(line.replace(" ", "").split(":") for line in text.strip().splitlines())
+    quotas = (int(values[key]) for key in ("global_quota", "vcpu_quota"))
+    total, each = (quota if 0 < quota < 1 << 40 else 0 for quota in quotas)
+    return int(values["cpu_shares"]) / (1024 if is_cgroup_v1() else 100), total, each
+
+
+def test_the_settings_survive_a_migration_and_a_revert(env: LabEnvironment, tmp_path: Path) -> None:
+    client, topology = env.client(), read_topology()
+    everywhere = {cpu for numa in topology for core in numa.cores for cpu in core}
+    (tmp_path / "disk").write_bytes(boot_sector())
+    client.upload_image(tmp_path / "disk", "cpus", "1")
+    for name, node in (("db", "node1"), ("web1", "node1"), ("web2", "node2")):
+        spec = VmSpec(name=name, image="cpus", memory_mib=32, cpu_weight=200 * (name == "db"))
+        client.create_vm(spec, power=Power.RUNNING, on_node=node)
+        client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=TIMEOUT_SECONDS)
+
+    def is_alone(neighbour: str) -> bool:
+        own = allowed_cpus(env, "db", "CPU ")
+        others = allowed_cpus(env, neighbour, ""), allowed_cpus(env, "db", "qemu")
+        return others == (everywhere - own,) * 2 and share(env, "db") == (2, 50_000, 0)
+
+    settings = VmSpec(name="db", dedicated_cpus=True, cpu_limit=0.5)
+    client.update_vm(settings, update_mask=["dedicated_cpus", "cpu_limit"])
+    wait_until(lambda: is_alone("web1"), "db has its core on node1", TIMEOUT_SECONDS)
+    client.create_snapshot("web1", "confined")
+    client.create_snapshot("db", "pinned")
+
+    env.migrate(client.vm("db"), "node2")
+    wait_until(lambda: is_alone("web2"), "db has its core on node2", TIMEOUT_SECONDS)
+    wait_until(lambda: allowed_cpus(env, "web1", "") == everywhere, "web1 is free", TIMEOUT_SECONDS)
+
+    client.revert_vm("web1", "confined")
+    client.revert_vm("db", "pinned")
+    wait_until(lambda: is_alone("web2"), "db has its core after the revert", TIMEOUT_SECONDS)
+    wait_until(lambda: allowed_cpus(env, "web1", "") == everywhere, "web1 is free", TIMEOUT_SECONDS)
+
+    client.update_vm(VmSpec(name="db"), update_mask=["cpu_weight", "cpu_limit"])
+    wait_until(lambda: share(env, "db") == (1, 0, 0), "db has the defaults", TIMEOUT_SECONDS)
+    wait_until(
+        lambda: any(point.cpu_wait_percent for point in client.vm_usage("db").points),
+        "the history has a waiting time",
+        TIMEOUT_SECONDS,
+    )
