@@ -50,6 +50,7 @@ BENCHMARKS: Mapping[str, str] = {
     "protect": "bench.data_protection.replication",
     "memory": "bench.images.transfer_memory",
     "migrate": "bench.migration.live",
+    "neighbours": "bench.vm.neighbours",
     "quic_bulk": "bench.transport.quic_bulk",
     "raft": "bench.consensus.throughput",
     "raft_agents": "bench.consensus.agents",

@@ -132,6 +132,7 @@ NEEDS = {
     "bulk_jobs": [pytest.mark.libvirt],
     "guest_io": [pytest.mark.libvirt],
     "live_restore": [pytest.mark.libvirt],
+    "neighbours": [pytest.mark.libvirt],
     "rbd": [pytest.mark.libvirt],
     "start": [pytest.mark.libvirt],
     "ui": [pytest.mark.libvirt],

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from blixard.model.replicated.cpus import ReportCpuTopology
+from tests.support.cpus import topology
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.records import VmRecord, VmReport
@@ -44,3 +46,7 @@ def append_device_commands(entries: list[bytes]) -> None:
     log.accept(start)
     spec_without_gpu = replace(holder.spec, devices=("nic",))
     log.accept(c.ChangeVm(uuid=holder.uuid, expect_revision=2, spec=spec_without_gpu))
+    dedicated = replace(rival, spec=replace(rival.spec, devices=(), dedicated_cpus=True))
+    log.refuse(c.CreateVm(vm=dedicated))
+    log.accept(ReportCpuTopology(topology=topology(2, 2)), "h2")
+    log.accept(c.CreateVm(vm=dedicated))

@@ -72,7 +72,7 @@ TABLES = {
     "drills": Table("drills", None, "blixard.services.backup.access"),
     "backup_transfers": Table("", None, "blixard.services.backup.access"),
     "devices": Table("devices", None, "blixard.services.views.devices"),
-    "device_classes": Table("devices", None, "blixard.services.views.devices"),
+    "device_classes cpu_topologies": Table("devices", None, "blixard.services.views.devices"),
     "maintenance_lock": Table(""),  # clients poll the list of problems
     "restore_pause": Table("schedules"),
     "offsite_copies": Table("offsite_copies"),

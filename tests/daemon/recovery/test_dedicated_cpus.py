@@ -30,7 +30,7 @@ async def test_a_vm_migrates_to_a_host_on_which_its_cpu_is_taken(
     await cluster.add_vm("rival", "--dedicated-cpus", node="node2")
     await until_pinned(cluster, "web", CpuPlacement(shared_cpus=(0, 2, 100, 102)))
 
-    await cluster.run("vm migrate db --node node2")
+    await cluster.run("vm migrate db --to node2")
     await until_pinned(cluster, "db", CpuPlacement(cores=((2, 102),), shared_cpus=(0, 100)))
     await until_pinned(cluster, "rival", CpuPlacement(cores=((1, 101),), shared_cpus=(0, 100)))
     await until_pinned(cluster, "web", CpuPlacement())

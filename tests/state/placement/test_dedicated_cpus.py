@@ -66,7 +66,8 @@ def test_a_core_has_one_user_and_the_host_keeps_its_own() -> None:
     assert "too few free cores" in cluster.dedicate("b")
     assert "too few free cores" in cluster.change("a", max_vcpus=3)
     assert "not reported" in cluster.dedicate("c")
-    copy = replace(cluster.vm("a"), name="copy", uuid="copy")
+    copy = replace(cluster.vm("b"), name="copy", uuid="copy", was_undeleted=True)
+    copy = replace(copy, spec=cluster.vm("a").spec, cores=cluster.vm("a").cores)
     assert cluster.propose(c.CreateVm(vm=copy)).code is Code.CONFLICT
     decoded = codec.decode(codec.encode(cluster.state))
     for table in ("vms", "cpu_topologies", "core_users_by_node"):
@@ -79,7 +80,10 @@ def test_a_vm_gets_one_numa_node_if_it_fits_and_keeps_its_shape_in_a_migration()
     cluster = CoreCluster(n1=topology(4, 3), n2=topology(2, 2), n3=topology(4))
     assert not cluster.dedicate("a", 2)
     assert cluster.cells("a") == [(1, [5, 6])]
-    assert "spread over its NUMA nodes" in shortage(cluster.state, cluster.vm("a"), "n2")
+    vm = cluster.vm("a")
+    booted, off = (replace(vm, report=replace(vm.report, boot_revision=n)) for n in (1, 0))
+    assert "spread over its NUMA nodes" in shortage(cluster.state, booted, "n2")
+    assert not shortage(cluster.state, off, "n2")
     assert not cluster.dedicate("c", 2)
     assert cluster.cells("c") == [(0, [1]), (1, [3])]
     assert not shortage(cluster.state, cluster.vm("c"), "n3")
