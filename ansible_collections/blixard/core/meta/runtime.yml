@@ -48,6 +48,7 @@ action_groups:
     - blixard_quota_info
     - blixard_recovery_point_info
     - blixard_restore_pause
+    - blixard_rolling_step
     - blixard_security_group
     - blixard_security_group_info
     - blixard_support
@@ -164,6 +165,8 @@ plugin_routing:
       redirect: blixard.core.blixard_recovery_point_info
     restore_pause:
       redirect: blixard.core.blixard_restore_pause
+    rolling_step:
+      redirect: blixard.core.blixard_rolling_step
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:
@@ -299,6 +302,8 @@ plugin_routing:
       redirect: blixard.core.blixard_recovery_point_info
     restore_pause:
       redirect: blixard.core.blixard_restore_pause
+    rolling_step:
+      redirect: blixard.core.blixard_rolling_step
     security_group:
       redirect: blixard.core.blixard_security_group
     security_group_info:
