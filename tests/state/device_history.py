@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model.replicated.cpus import ReportCpuTopology
-from tests.support.cpus import topology
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.cpus import ReportCpuTopology
 from blixard.model.replicated.devices import DropDeviceClass, PutDeviceClass, ReportDevices
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, VmSpec, VmState
 from tests.state.ha_history import Log
+from tests.support.cpus import topology
 from tests.support.devices import AUDIO, GPU, NIC, VIRTUAL_FUNCTION, cards, split_card
 
 

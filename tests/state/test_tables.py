@@ -72,7 +72,7 @@ TABLES = {
     "drills": Table("drills", None, "blixard.services.backup.access"),
     "backup_transfers": Table("", None, "blixard.services.backup.access"),
     "devices": Table("devices", None, "blixard.services.views.devices"),
-    "device_classes cpu_topologies": Table("devices", None, "blixard.services.views.devices"),
+    "device_classes": Table("devices", None, "blixard.services.views.devices"),
     "maintenance_lock": Table(""),  # clients poll the list of problems
     "restore_pause": Table("schedules"),
     "offsite_copies": Table("offsite_copies"),
@@ -83,6 +83,7 @@ TABLES = {
     **dict.fromkeys(("leases", "ha_disarmed"), Table("ha")),
     **dict.fromkeys(("launches", "boot_traces", "wrong_clocks", "removed_members"), Table("")),
     "host_shutdowns": Table(""),
+    "cpu_topologies": Table(""),
     # Clients poll GetBalancingStatus, because its usage figures are not in the state.
     "balancing": Table(""),
 }

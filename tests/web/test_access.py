@@ -57,9 +57,12 @@ def test_quota_and_policy_are_set_and_removed(ui: Ui, cluster: WebCluster) -> No
     dialog = change(page, "quota.set")
     fill(dialog, **{"tenant": "globex", "limits.vms": "3", "limits.memory_mib": "1.5"})
     fill(dialog, **{"extra_limits.devices": "2"})
+    dialog.get_by_text("CPU and I/O of each VM").click()
+    fill(dialog, **{"vm_limits.max_cpu_limit": "1.5"})
     confirm(dialog)
     assert cluster.client.quota("globex").limits == Amounts(vms=3, memory_mib=1536)
     assert cluster.client.quota("globex").extra_limits.devices == 2
+    assert cluster.client.quota("globex").vm_limits.max_cpu_limit == 1.5
     choose(page, "Actions for globex", "Show resources")
     expect(row(page, "Resources", "globex")).to_contain_text("quota")
     page.keyboard.press("Escape")

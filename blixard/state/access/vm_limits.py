@@ -72,6 +72,12 @@ def dedicated_cpus_used(state: ClusterState, tenant: str) -> int:
     return sum(demand(vm).vcpus for vm in vms)
 
 
+def allows_dedicated_cpus(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the quota has room for the dedicated CPUs of a VM that does not exist yet."""
+    limits, used = vm_limits(state, vm.owner), dedicated_cpus_used(state, vm.owner)
+    return limits is None or used + demand(vm).vcpus <= limits.dedicated_cpus
+
+
 def _check_dedicated_cpus(before: ClusterState, after: ClusterState, vm: VmRecord) -> None:
     if not vm.spec.dedicated_cpus or (limits := vm_limits(after, vm.owner)) is None:
         return

@@ -15,8 +15,8 @@ OUTPUT = """\
  NODE  CPU       MEMORY               READ/S   WRITE/S  RECEIVE/S  SEND/S  STORAGE
  n1    42% of 8  6.0 GiB of 16.0 GiB  1.0 MiB  2.0 KiB  0 B        300 B   50.0 GiB of 200.0 GiB
 
- VM    NODE  CPU        MEMORY              READ/S  WRITE/S  RECEIVE/S  SEND/S
- web1  n1    100% of 2  1.5 GiB of 2.0 GiB  0 B     0 B      0 B        0 B
+ VM    NODE  CPU        MEMORY              READ/S  WRITE/S  RECEIVE/S  SEND/S  CPU WAIT
+ web1  n1    100% of 2  1.5 GiB of 2.0 GiB  0 B     0 B      0 B        0 B     0%
  and 4 more; --limit 0 shows all
 """
 

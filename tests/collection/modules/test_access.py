@@ -99,6 +99,18 @@ def test_a_policy_applies_until_it_is_removed(task: Task, remote: Task) -> None:
     guest("vm_exec", argv=["true"])
 
 
+def test_a_quota_sets_the_limits_for_each_vm(task: Task) -> None:
+    quota = partial(task, "quota", tenant="per-vm", max_cpu_limit=1.5, max_disk_rate_limit="1GiB")
+    assert [quota(check=check)["changed"] for check in (True, False, False)] == [True, True, False]
+    limits = task("quota", tenant="per-vm", dedicated_cpus=2)["quota"]["vm_limits"]
+    assert {name: value for name, value in limits.items() if value} == {
+        "max_cpu_limit": 1.5,
+        "max_disk_limit_mib_per_second": 1024,
+        "dedicated_cpus": 2,
+    }
+    quota(state="absent")
+
+
 def test_tenant_quota_is_distinguished_from_the_default_quota(task: Task) -> None:
     quota = partial(task, "quota", tenant="team")
     quota(tenant="*", vms=5)

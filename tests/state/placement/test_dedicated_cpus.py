@@ -16,6 +16,7 @@ from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.cpus import ReportCpuTopology
 from blixard.model.vm import Power, VmState
+from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.drain.batch import BatchOptions
 from blixard.scheduler.drain.drain import plan_drain
 from blixard.scheduler.ha.forecast import forecast_host
@@ -144,3 +145,16 @@ def test_a_quota_allows_only_its_number_of_dedicated_cpus() -> None:
     cluster.commit(c.PutQuota(quota=replace(quota, vm_limits=VmLimits(dedicated_cpus=3))))
     assert not cluster.dedicate("a", 2)
     assert "2 used, 2 more requested" in cluster.dedicate("b", max_vcpus=2)
+
+
+def test_missing_cores_do_not_prevent_a_restore() -> None:
+    cluster = CoreCluster(n1=topology(2))
+    saved = replace(cluster.vm("a").spec, dedicated_cpus=True, vcpus=1)
+
+    def restored(*nodes: str) -> tuple[bool, int]:
+        spec, warnings = omit_unavailable_devices(cluster.state, saved, tenant="", nodes=nodes)
+        return spec.dedicated_cpus, len(warnings)
+
+    assert (restored("n2", "n1"), restored("n2")) == ((True, 0), (False, 1))
+    cluster.commit(c.PutQuota(quota=QuotaRecord(tenant="default", limits=Amounts())))
+    assert restored("n1") == (False, 1)

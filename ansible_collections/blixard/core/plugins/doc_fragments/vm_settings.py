@@ -65,7 +65,7 @@ options:
     description:
       - 'Share of CPU time while the host''s CPUs are busy, relative to the other guests: 10 to 10000.
         0: the normal weight of 100. A change applies to a running guest immediately.'
-      - The default for a new VM is V(0).
+      - The default for a new VM is the default of the tenant's quota, or the normal weight.
     type: int
     version_added: 0.20.0
   cpu_limit:
