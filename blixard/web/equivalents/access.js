@@ -41,7 +41,9 @@ function setQuota({ tenant, limits, backup_limits, extra_limits, vm_limits }) {
   const options = { backup_size: backupSize, image_size: imageSize, saved_memory: savedMemory };
   const flags = { "backup-size": backupSize, "image-size": imageSize, "saved-memory": savedMemory };
   const perVm = vm_limits ? vmLimitOptions(vm_limits) : {};
-  const perVmFlags = Object.fromEntries(Object.entries(perVm).map(([option, value]) => [option.replaceAll("_", "-"), value]));
+  const perVmFlags = Object.fromEntries(
+    Object.entries(perVm).map(([option, value]) => [option.replaceAll("_", "-"), value]),
+  );
   return {
     task: task("Set the quota of", tenant, "quota", { tenant, ...shared, backups, devices, ...options, ...perVm }),
     commands: [command("quota set", [tenant], { ...shared, backups, devices, ...flags, ...perVmFlags })],

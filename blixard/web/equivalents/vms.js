@@ -64,12 +64,21 @@ function update({ spec, update_mask, new_name, new_tenant, allow_unprotected, fi
     commands.push(command("vm update", [name], { anywhere: true }));
   }
   if (!isEmpty(options) || new_tenant) {
-    const extra = nonEmpty({ tenant: new_tenant, "allow-unprotected": allow_unprotected, "first-boot-only": first_boot_only });
+    const extra = nonEmpty({
+      tenant: new_tenant,
+      "allow-unprotected": allow_unprotected,
+      "first-boot-only": first_boot_only,
+    });
     commands.push(command("vm update", [name], { ...flags, ...extra }));
   }
   if (new_name) commands.push(command("vm rename", [name, new_name]));
   const verb = new_name && isEmpty(options) ? "Rename" : "Update";
-  const given = { name, ...nonEmpty({ new_name, new_tenant }), ...options, ...nonEmpty({ allow_unprotected, first_boot_only }) };
+  const given = {
+    name,
+    ...nonEmpty({ new_name, new_tenant }),
+    ...options,
+    ...nonEmpty({ allow_unprotected, first_boot_only }),
+  };
   return { task: task(verb, name, "vm", given), commands };
 }
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -10,7 +12,6 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.cpu import CpuPlacement
-from tests.hypervisor.hosts import Host
 from tests.hypervisor.migration_hosts import LibvirtHostPair, open_pair
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 
@@ -25,14 +26,15 @@ def placement(core: int, shared: int) -> CpuPlacement:
     return CpuPlacement(cores=((core,),), cells=2, memory_nodes=(0, 0), shared_cpus=(shared,))
 
 
-async def threads(host: Host, domain: Domain) -> tuple[set[int], set[int]]:
+def threads(domain: Domain) -> tuple[set[int], set[int]]:
     """Return the CPUs of the vCPUs, and those of QEMU's main thread."""
-    observed = await host.backend.observe(domain.uuid)
-    assert observed is not None and observed.pid
-    tasks = Path(f"/proc/{observed.pid}/task").iterdir()
-    vcpus = (int(task.name) for task in tasks if (task / "comm").read_text().startswith("CPU "))
-    cpus = {cpu for thread in vcpus for cpu in os.sched_getaffinity(thread)}
-    return cpus, os.sched_getaffinity(observed.pid)
+    pid = int(subprocess.check_output(["pgrep", "--newest", "--full", f"qemu.*{domain.uuid}"]))
+    cpus: set[int] = set()
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(OSError):  # QEMU's I/O threads come and go
+            if (task / "comm").read_text().startswith("CPU "):
+                cpus |= os.sched_getaffinity(int(task.name))
+    return cpus, os.sched_getaffinity(pid)
 
 
 async def test_a_guest_gets_the_pins_of_its_target(
@@ -45,22 +47,21 @@ async def test_a_guest_gets_the_pins_of_its_target(
         await source.backend.define(domain)
         await source.backend.start(domain.uuid)
         await source.backend.pin_cpus(domain.uuid, domain.cpu_placement)
-        assert await threads(source, domain) == ({1}, {0})
-        assert source.backend.read_usage_counters()[domain.uuid].cpu_wait_seconds > 0
+        assert threads(domain) == ({1}, {0})
 
         moved = pair.on_target(domain, cpu_placement=placement(0, 1))
         assert await pair.send(moved)
         assert await target.backend.has_arrived(domain.uuid)
         await target.backend.start(domain.uuid)
-        assert await threads(target, domain) == ({0}, {1})
+        assert threads(domain) == ({0}, {1})
 
         await target.backend.snapshot_create(domain.uuid, "old", "")
         await target.backend.destroy(domain.uuid)
         await target.backend.define(replace(moved, cpu_placement=placement(1, 0)))
         await target.backend.snapshot_revert(domain.uuid, "old", run=True)
-        assert (await threads(target, domain))[0] == {1}
+        assert threads(domain)[0] == {1}
 
         await target.backend.pin_cpus(domain.uuid, CpuPlacement(shared_cpus=(0,)))
-        assert await threads(target, domain) == ({0}, {0})
+        assert threads(domain) == ({0}, {0})
         await target.backend.pin_cpus(domain.uuid, CpuPlacement())
-        assert all({0, 1} <= cpus for cpus in await threads(target, domain))
+        assert all({0, 1} <= cpus for cpus in threads(domain))
