@@ -66,12 +66,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
         neighbours = [guests.start(f"spin{number}") for number in range(NEIGHBOURS)]
         results["crowded_seconds"] = median("crowded", work)
         guests.update(dedicated_cpus=True)
-        wait_until(lambda: all(map(_is_pinned, neighbours)), "the pins are set", WAIT_SECONDS)
+        everyone = (guests.worker, *neighbours)
+        wait_until(lambda: all(map(_is_pinned, everyone)), "the pins are set", WAIT_SECONDS)
         results["dedicated_seconds"] = median("dedicated", work)
         guests.update(dedicated_cpus=False)
         guests.daemon.stop()  # It would replace the pins.
         shared = format_cpu_list(cpu for core in cores[:-1] for cpu in core)
-        for name in (guests.worker, *neighbours):
+        for name in everyone:
             own = format_cpu_list(cores[-1]) if name == guests.worker else shared
             _virsh("vcpupin", name, "0", own, "--live")
             _virsh("emulatorpin", name, shared, "--live")
