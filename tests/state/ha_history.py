@@ -20,6 +20,13 @@ from blixard.model.replicated.health import NodeHealth, ReportHealth
 from blixard.model.replicated.host_shutdown import ReportHostShutdown
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.log_disk import ReportFlushTime
+from blixard.model.replicated.logins import (
+    Accounts,
+    LoginChange,
+    LoginProgress,
+    Logins,
+    ReportLogins,
+)
 from blixard.model.replicated.machine_layout import ReportLayout
 from blixard.model.replicated.members import (
     EnrolmentRecord,
@@ -79,6 +86,7 @@ def append_ha_commands(entries: list[bytes]) -> None:
     _handovers(log)
     _live_changes(log)
     _machine_layouts(log)
+    _host_failures(log)
 
 
 def _admission(log: Log, member: MemberRecord) -> c.AdmitMember:
@@ -245,6 +253,24 @@ def _failovers(log: Log) -> None:
     log.accept(replace(expire, renewal=renewal + 1))
 
 
+def _host_failures(log: Log) -> None:
+    log.accept(replace(_renewal(log), node="h2", boot="first"), "h2")
+    log.accept(replace(_renewal(log), boot="first"), "h1")
+    note = ha.NoteHostFailure(node="h1", renewal=log.state.leases["h1"].renewal)
+    log.refuse(replace(note, renewal=0))
+    log.accept(note)
+    log.refuse(note)
+    for boot in ("second", "third"):
+        log.accept(replace(_renewal(log), boot=boot), "h1")
+    log.accept(c.UncordonNode(node="h1"))
+    log.accept(replace(_renewal(log), boot="fourth"), "h1")
+    log.accept(ha.ForgetHostFailures(nodes=("h1", "never")))
+    vm = log.state.vms["stale"]
+    killed = replace(vm.report, state=VmState.FAILED)
+    log.accept(c.ReportVm(uuid=vm.uuid, report=killed, fenced=True), vm.node)
+    log.accept(RestartCrashedVm(uuid=vm.uuid, power_generation=vm.power_generation), vm.node)
+
+
 def _live_changes(log: Log) -> None:
     vm = log.state.vms["stale"]
     spec = replace(vm.spec, disk_limit_iops=100)
@@ -254,6 +280,11 @@ def _live_changes(log: Log) -> None:
     log.refuse(applied, "h2")
     log.accept(replace(applied, state=ChangeState.FAILED, reason="no bridge"), vm.node)
     log.accept(applied, vm.node)
+    logins = LoginChange(Accounts(), before=Logins(password="a"), after=Logins(password="b"))
+    log.accept(c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision + 1, spec=spec, logins=logins))
+    log.refuse(ReportLogins(vm.uuid, vm.revision + 1, LoginProgress.APPLIED), vm.node)
+    for progress in LoginProgress:
+        log.accept(ReportLogins(vm.uuid, vm.revision + 2, progress), vm.node)
 
 
 def _machine_layouts(log: Log) -> None:

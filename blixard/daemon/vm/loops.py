@@ -50,6 +50,7 @@ from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.source_loop import ReplicationSourceLoop
 from blixard.reconcile.replication.target_loop import ReplicationTargetLoop
+from blixard.reconcile.vm.logins import LoginLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.vm.retention_loop import RetentionLoop
 from blixard.reconcile.volume_files import VolumeFiles
@@ -133,6 +134,7 @@ class VmLoops:
                 layout, backend, images.path, promotion_policy, pools.find_layout
             ),
             gate=gate,
+            stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             bulk=node.bulk,
             fencing=fencing,
             live_copies=self._live_copies,
@@ -173,7 +175,6 @@ class VmLoops:
                 cluster_concurrency=limits.cluster_at_once,
                 mib_per_second=limits.max_mib_per_second,
                 compression=limits.compression,
-                stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             ),
             on_failure=on_failure,
         )
@@ -214,6 +215,7 @@ class VmLoops:
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
+        self._logins = LoginLoop(ports, on_failure=on_failure)
         self._devices = DeviceLoop(ports, on_failure=on_failure)
         self._full_disks = FullDiskLoop(ports, on_failure=on_failure)
         self.disk_errors = self._full_disks.disk_errors
@@ -301,6 +303,7 @@ class VmLoops:
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
+        self._logins.start()
         self._full_disks.start()
         self._retention.start()
         self._devices.start()
@@ -316,6 +319,7 @@ class VmLoops:
             self._vms,
             self._migrations,
             self._crash_restarts,
+            self._logins,
             self._full_disks,
         )
         await asyncio.gather(*(loop.close() for loop in loops))
@@ -332,6 +336,7 @@ class VmLoops:
                 self._migrations,
                 self._autostart,
                 self._crash_restarts,
+                self._logins,
                 self._full_disks,
                 self._no_quorum_starter,
                 self._old_disks,

@@ -2,12 +2,25 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.ha import HaMode
+from blixard.model.ha import HaMode, OnCrash
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
+from blixard.state.ha.pool_reservation import has_room_for_failover
+from blixard.state.placement.capacity import free_capacity
 from blixard.state.pools.disks import is_shared
+from blixard.state.pools.failover import unsafe_pool_reason
+
+
+def with_crash_restart(spec: VmSpec, given: frozenset[str]) -> VmSpec:
+    """Return the spec of a VM that is getting its `ha` setting, with the implied `on_crash`."""
+    if spec.ha is HaMode.RESTART and "on_crash" not in given:
+        return replace(spec, on_crash=OnCrash.RESTART)
+    return spec
 
 
 def check_spec(state: ClusterState, spec: VmSpec) -> None:
@@ -66,3 +79,22 @@ def check_cluster(state: ClusterState, node: str) -> None:
     ):
         if blocker:
             raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="spec.ha", reason=reason)
+
+
+def check_protectable(state: ClusterState, vm: VmRecord) -> None:
+    """Check that a VM that is getting high availability has a safe pool, and room elsewhere."""
+    if reason := unsafe_pool_reason(state, vm.spec, vm.node):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{reason}. Or set allow_unprotected",
+            field="spec.ha",
+            reason=Reason.HA_CANNOT_FAIL_OVER,
+        )
+    if not has_room_for_failover(state, vm, free_capacity(state)):
+        raise BlixardError(
+            Code.RESOURCE_EXHAUSTED,
+            f"no other node that may run VM {vm.name} has the memory and vCPUs for it if node "
+            f"{vm.node} fails: make room, or set allow_unprotected",
+            field="spec.ha",
+            reason=Reason.HA_CANNOT_FAIL_OVER,
+        )

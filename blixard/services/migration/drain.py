@@ -77,12 +77,13 @@ async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeR
 
 
 async def uncordon_node(ctx: CallContext, request: r.UncordonNodeRequest) -> r.NodeReply:
-    """Uncordon a node, so that it accepts VMs again."""
+    """Uncordon a node, so that it accepts VMs again. An unstable host is trusted again."""
 
     def decide(state: ClusterState) -> Decision:
         check_node(state, request.name)
-        cordoned = request.name in state.cordons
-        return Decision(body=c.UncordonNode(node=request.name) if cordoned else None)
+        lease = state.leases.get(request.name)
+        has_effect = request.name in state.cordons or (lease and lease.failures)
+        return Decision(body=c.UncordonNode(node=request.name) if has_effect else None)
 
     return _node_reply(ctx, request.name, changed=await ctx.commit(decide) is not None)
 

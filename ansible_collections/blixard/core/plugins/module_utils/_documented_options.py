@@ -584,6 +584,7 @@ MODULES = {
         'ssh_keys': {'type': 'list', 'elements': 'str'},
         'password': {'type': 'str'},
         'packages': {'type': 'list', 'elements': 'str'},
+        'first_boot_only': {'type': 'bool', 'default': False},
         'disks': {
             'type': 'list',
             'elements': 'dict',
@@ -611,6 +612,7 @@ MODULES = {
         'on_image_change': {'type': 'str', 'default': 'fail', 'choices': ['fail', 'rebuild']},
         'force': {'type': 'bool', 'default': False},
         'data_lost': {'type': 'bool', 'default': False},
+        'allow_unprotected': {'type': 'bool', 'default': False},
         'stop_timeout': {'type': 'int'},
         'wait': {'type': 'bool', 'default': True},
         'wait_timeout': {'type': 'float', 'default': 300.0},
@@ -842,6 +844,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
@@ -869,6 +872,7 @@ MODULES = {
                 'on_image_change': {'type': 'str', 'choices': ['fail', 'rebuild']},
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
+                'allow_unprotected': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',
@@ -983,6 +987,7 @@ MODULES = {
                 'ssh_keys': {'type': 'list', 'elements': 'str'},
                 'password': {'type': 'str'},
                 'packages': {'type': 'list', 'elements': 'str'},
+                'first_boot_only': {'type': 'bool'},
                 'disks': {
                     'type': 'list',
                     'elements': 'dict',
@@ -1010,6 +1015,7 @@ MODULES = {
                 'on_image_change': {'type': 'str', 'choices': ['fail', 'rebuild']},
                 'force': {'type': 'bool'},
                 'data_lost': {'type': 'bool'},
+                'allow_unprotected': {'type': 'bool'},
                 'stop_timeout': {'type': 'int'},
                 'wait_for': {
                     'type': 'list',

@@ -115,7 +115,7 @@ def _ensure_settings(client, params, check_mode):
     if "create" in reply["actions"] and params["ssh_keys"] and params["nics"] is None:
         warnings.append("SSH cannot reach {0} on the default network, user: choose nat or a bridge in nics".format(name))
     result = _result(name, dict(reply, warnings=[*reply.get("warnings", ()), *warnings]))
-    if params["new_name"] and not check_mode:
+    if params["new_name"] and not (check_mode and "rename" in reply["actions"]):
         params = dict(params, name=params["new_name"])
         result["diff"]["after_header"] = "vm " + params["name"]
     console_line = ""
@@ -156,7 +156,8 @@ def _require_started(client, params, check_mode):
     vm = find(client, params["name"]) or (params["new_name"] and find(client, params["new_name"]))
     if vm and vm["power"] != "stopped":
         return []
-    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(params["name"])
+    name = vm["spec"]["name"] if vm else params["name"]
+    message = "{0} is not started, so cloud-init cannot finish: add state=started".format(name)
     if check_mode:
         return [message + ", unless an earlier task starts the VM"]
     raise ApiError("failed_precondition", message, field="wait_for")
@@ -221,6 +222,8 @@ def _wait_updated(client, params, fields, result):
         result["vm"] = waited["vm"]
         result["waited"] += waited["waited_ms"] / 1000.0
     failed = _pending_changes(result["vm"], ("failed",), fields)
+    if "user_data" in fields:  # The guest still accepts a withdrawn key or password.
+        failed += _pending_changes(result["vm"], ("waiting",), ("ssh_keys", "password"))
     if failed:
         message = "VM {0}: {1}".format(params["name"], failed[0]["message"])
         raise ApiError("failed_precondition", message, reason="change_failed")
@@ -346,8 +349,9 @@ def _request(params, check_mode):
         "dry_run": check_mode,
         "force": params["force"],
     }
-    if params["data_lost"]:
-        request["data_lost"] = True
+    request.update({flag: True for flag in ("data_lost", "allow_unprotected") if params[flag]})
+    if params["first_boot_only"] and "user_data" in mask:
+        request["first_boot_only"] = True
     if params.get("selector"):  # set by blixard_vms
         request["selector"] = params["selector"]
     if params["stop_timeout"] is not None:
@@ -436,6 +440,7 @@ def _result(name, reply):
         "actions": reply["actions"],
         "node": vm["node"] if vm else "",
         "reboot_required": reply["reboot_required"],
+        "restart_fields": reply.get("restart_fields", []),
         "console_line": "",
         "waited": 0.0,
         "away": "",
@@ -545,7 +550,7 @@ _PAST_PARTICIPLES = {
     "delete": "deleted",
     "clone": "cloned",
     "rename": "renamed",
-    "move": "moved",
+    "move": "transferred",
 }
 
 
@@ -557,24 +562,29 @@ def _message(params, reply, result, check_mode, elapsed):
                 result["console_line"], result["waited"]
             )
         if result["reboot_required"]:
-            return "{0} is unchanged; some changes take effect at the next start".format(name)
+            return "{0} is unchanged; {1}".format(name, _restart_note(result["restart_fields"]))
         absent = params["state"] == "absent"
         return "{0} is already {1}".format(name, "absent" if absent else "up to date")
     done = _summarize_actions(params["state"], reply)
+    done = done.replace("transferred", "transferred to tenant {0}".format(params["new_tenant"]))
     if check_mode:
         chosen = [candidate["node"] for candidate in result["nodes"] if candidate["verdict"] == "chosen"]
         return " on ".join(["{0} would be {1}".format(name, done), *chosen])
-    place = " on {0}".format(result["node"]) if result["node"] else ""
+    place = " on {0}".format(result["node"]) if result["node"] and "transferred" not in done else ""
     if not params["wait"]:
         return "{0} is being {1}{2}".format(name, done, place)
     text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, elapsed)
     if result["console_line"]:
         text += ", console printed {0}".format(result["console_line"])
-    if result["reboot_required"]:
-        text += "; some changes take effect at the next start"
-    if any(action.startswith("update user_data") for action in reply["actions"]):
-        text += "; the user data takes effect at the next first boot"
+    own = [field for field in result["restart_fields"] if "update " + field in reply["actions"]]
+    if own or (result["reboot_required"] and not result["restart_fields"]):
+        text += "; " + _restart_note(own)
     return text
+
+
+def _restart_note(fields):
+    subject = "the change of " + ", ".join(fields) if fields else "a change"
+    return subject + " takes effect at the next start"
 
 
 def _summarize_actions(state, reply):
