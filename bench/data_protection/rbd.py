@@ -24,6 +24,8 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.blocking import Client
 from blixard.hypervisor.contract.backend import Accelerator, Domain, Nic, Overlay, Seed
@@ -146,7 +148,8 @@ class _Site:
     def _create(self, name: str, size_mib: int, power: Power) -> str:
         name = self._prefix + name
         spec = VmSpec(name=name, image=IMAGE, memory_mib=MEMORY_MIB, disk_mib=size_mib, pool=POOL)
-        self._client.create_vm(spec, power=power)
+        # Ceph listens on the loopback address.
+        self._client.create_vm(replace(spec, allow_host_loopback=True), power=power)
         condition = WaitCondition.RUNNING if power is Power.RUNNING else WaitCondition.DEFINED
         self._client.wait_vm(name, [condition], timeout_seconds=WAIT_SECONDS)
         return name

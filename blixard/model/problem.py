@@ -103,6 +103,7 @@ class ProblemKind(StrEnum):
     VM_UNREACHABLE = "vm_unreachable"
     VM_DEVICE_UNAVAILABLE = "vm_device_unavailable"
     DUPLICATE_ADDRESS = "duplicate_address"
+    VMS_NOT_ISOLATED = "vms_not_isolated"
     VM_NIC_DISCONNECTED = "vm_nic_disconnected"
     VM_CRASH_LOOP = "vm_crash_loop"
     REPLICA_DAMAGED = "replica_damaged"

@@ -210,6 +210,13 @@ class DhcpIdentifier(StrEnum):
     MAC = "mac"
 
 
+class Isolation(StrEnum):
+    """Whether a guest is kept from its host's loopback address and from other tenants."""
+
+    NONE = "none"  # a VM from before version 0.20.0 has this value
+    STANDARD = "standard"
+
+
 class VmSpec(Value, frozen=True):
     """A VM's desired configuration. See `blixard.model.vm_fields` for units, defaults, limits.
 
@@ -271,6 +278,8 @@ class VmSpec(Value, frozen=True):
     cloud_init_seed: CloudInitSeed = CloudInitSeed.ALWAYS
     dhcp_identifier: DhcpIdentifier = DhcpIdentifier.AUTO
     allow_duplicate_addresses: bool = False
+    isolation: Isolation = Isolation.NONE
+    allow_host_loopback: bool = False
 
     def has_seed(self, *, has_user_data: bool) -> bool:
         """Return whether the guest sees a seed. A stored spec does not contain its user-data."""

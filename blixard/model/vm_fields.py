@@ -13,7 +13,7 @@ from operator import ne
 
 from msgspec.structs import astuple
 
-from blixard.model import io_limits
+from blixard.model import io_limits, isolation
 from blixard.model.base import Value
 from blixard.model.device import DEVICES_PER_VM_MAX
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
@@ -30,7 +30,16 @@ from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
 from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX
-from blixard.model.vm import Autostart, CloudInitSeed, DhcpIdentifier, Firmware, Graphics, VmSpec
+from blixard.model.vm import (
+    USER_NETWORK,
+    Autostart,
+    CloudInitSeed,
+    DhcpIdentifier,
+    Firmware,
+    Graphics,
+    Isolation,
+    VmSpec,
+)
 
 VCPUS_MAX = 255
 """Maximum number of vCPUs. For more, libvirt 9.0 requires the guest to have an IOMMU."""
@@ -179,6 +188,10 @@ _WITHIN_MAXIMUMS = (
 )
 _IO_LIMIT_EFFECT = (
     "immediately; see [disk and network limits](vm-settings.md#disk-and-network-limits)"
+)
+_ISOLATION_EFFECT = (
+    "immediately, but on the network `user` at the next start; see "
+    "[isolation](security-groups.md#isolation)"
 )
 
 FIELDS: tuple[Field, ...] = (
@@ -1180,7 +1193,8 @@ FIELDS: tuple[Field, ...] = (
         help=(
             "Allow an address that another VM has in its network-config, uses as its gateway or "
             "still has in its guest, as for a router or a cold standby. Two interfaces can never "
-            "have the same static address."
+            "have the same static address. Outside the tenant default, this also turns off the "
+            "VM's address filter, and only an administrator can set it."
         ),
         example="true",
         change=Change.LIVE,
@@ -1188,6 +1202,43 @@ FIELDS: tuple[Field, ...] = (
         group=Group.NETWORK,
         version_added="0.20.0",
         label="Allow duplicate addresses",
+    ),
+    Field(
+        name="isolation",
+        field_class=FieldClass.POLICY,
+        type=FieldType.CHOICE,
+        help=(
+            "With standard, the guest does not reach its host's loopback address. Outside the "
+            "tenant default, it also does not reach other tenants on nat, and cannot use the "
+            "address of another VM or a gateway. Only an administrator can select none, which VMs "
+            "from before version 0.20.0 have."
+        ),
+        example="none",
+        change=Change.LIVE,
+        redefines=True,
+        default=Isolation.STANDARD,
+        group=Group.NETWORK,
+        version_added="0.20.0",
+        takes_effect=_ISOLATION_EFFECT,
+        label="Isolation",
+        choice_labels={"none": "None", "standard": "Standard"},
+    ),
+    Field(
+        name="allow_host_loopback",
+        field_class=FieldClass.POLICY,
+        type=FieldType.BOOLEAN,
+        help=(
+            "Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and "
+            "the host's guests on nat. Only an administrator can set this."
+        ),
+        example="true",
+        change=Change.LIVE,
+        redefines=True,
+        default=False,
+        group=Group.NETWORK,
+        version_added="0.20.0",
+        takes_effect=_ISOLATION_EFFECT,
+        label="Allow the host's loopback address",
     ),
 )
 
@@ -1233,6 +1284,8 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
         return Change.REBOOT  # cloud-init configures such a guest's network at every boot
     if field.name == "drivers" and not old.drivers:
         return Change.REBOOT  # the guest has no second drive yet
+    if field.name in {"isolation", "allow_host_loopback"} and _has_loopback_change(old, new):
+        return Change.REBOOT
     return field.change
 
 
@@ -1251,6 +1304,12 @@ def _has_static_change(old: VmSpec, new: VmSpec) -> bool:
 
     before = settings(old)
     return any(before.get(mac, ()) != after for mac, after in settings(new).items())
+
+
+def _has_loopback_change(old: VmSpec, new: VmSpec) -> bool:
+    """Return whether a guest on the network user needs a QEMU with another group ID."""
+    is_on_user = any(nic.network == USER_NETWORK for nic in new.nics)
+    return is_on_user and isolation.blocks_loopback(old) != isolation.blocks_loopback(new)
 
 
 def _defined_disks(spec: VmSpec) -> list[tuple[str, tuple[bool, DiskBus]]]:

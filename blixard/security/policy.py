@@ -40,7 +40,7 @@ class Permission(StrEnum):
     PLATFORM_WRITE = "platform.write"  # set the CPU baseline and machine type of new VMs
     NODE_WRITE = "node.write"  # cordon and drain nodes, and migrate their VMs back
     PLACEMENT_WRITE = "placement.write"  # set the capacity limits and placement rules
-    NETWORK_WRITE = "network.write"  # create, change and delete cluster networks
+    NETWORK_WRITE = "network.write"  # manage cluster networks; exempt VMs from their isolation
     RETENTION_WRITE = "retention.write"  # set how long deleted VMs are retained
     NOTIFICATION_WRITE = "notification.write"  # list, set, test and delete notification targets
     OFFSITE_WRITE = "offsite.write"  # set, start and delete the off-site copies of backup stores

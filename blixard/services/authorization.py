@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.requests import DrillVmBackupRequest, RestoreVmRequest
 from blixard.security import policy
@@ -27,6 +27,7 @@ from blixard.services.authz.actions import (
     exported_images,
 )
 from blixard.services.authz.authorizer import POLICY_EXEMPT_KINDS, Authorizer
+from blixard.services.authz.exemptions import new_exemption
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import (
@@ -121,6 +122,15 @@ class CallAuthorizer:
     def authorize_command(self, node_ctx: NodeContext, call: Call, body: c.Body) -> None:
         """Authorize the effects of a command, whichever method produced it."""
         state = node_ctx.state
+        if (field := new_exemption(state, body)) and not self.may_exempt(node_ctx, call):
+            error = BlixardError(
+                Code.PERMISSION_DENIED,
+                f"this value exempts VMs from their isolation, so it requires the permission "
+                f"network.write, which {call.principal.describe()} lacks: ask an administrator",
+                field=f"spec.{field}",
+            )
+            record_denied(node_ctx, call, error)
+            raise error
         if not self._authorizer.has_policies_for(state, call.principal):
             return
         self._check_actions(
@@ -129,6 +139,17 @@ class CallAuthorizer:
             call_resources(call, state),
             command_actions(state, body, call.method.key),
         )
+
+    def may_exempt(self, node_ctx: NodeContext, call: Call) -> bool:
+        """Return whether the caller may exempt VMs from their isolation."""
+        permission, method = policy.Permission.NETWORK_WRITE, "NetworkService/SetNetwork"
+        try:
+            self._authorizer.check(
+                node_ctx.state, call.principal, permission, (policy.CLUSTER,), method
+            )
+        except BlixardError:
+            return False
+        return True
 
     def authorize_new_vm(self, node_ctx: NodeContext, call: Call, vm: Resource) -> None:
         """Authorize the creation of a VM before gigabytes of disk data are transferred for it."""

@@ -858,7 +858,7 @@ async def guest_identity(node: InProcessNode) -> None:
     await node.apply("on-link", image=node.vm("identity").image, **settings)
     nic = NicSpec("lan", static_addresses=("203.0.113.7/32",), gateways=("192.0.2.1",))
     await node.apply("on-link", nics=(nic,), update_mask=("nics", "network_config"))
-    await node.apply("on-link", allow_duplicate_addresses=True)
+    await node.apply("on-link", allow_duplicate_addresses=True, allow_host_loopback=True)
     await node.wait("on-link", WaitCondition.DEFINED)
     await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("on-link", "one"))
     await node.until(lambda: node.vm("on-link").kept_snapshots[0].state == "ready")

@@ -146,6 +146,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param layout: the places of the devices that an existing domain does not have yet. Its machine
         type replaces that of `platform`.
     :param devices: the host's PCI and USB devices that the guest gets at its next boot.
+    :param blocks_loopback: whether NICs on ``user`` are kept from the host's loopback address, from
+        the next boot on.
     """
 
     uuid: str
@@ -184,6 +186,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     hardware_revision: int = 0
     layout: MachineLayout = MachineLayout()
     devices: tuple[DeviceAssignment, ...] = ()
+    blocks_loopback: bool = False
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

@@ -74,7 +74,7 @@ class LibvirtBackend:
     ) -> None:
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
-        self.security_groups = NftablesEnforcer()
+        self.security_groups = NftablesEnforcer(networks.nat_name)
         networks = replace(networks, cluster=cluster_networks, security_groups=self.security_groups)
         connection = Connection(
             uri,

@@ -14,10 +14,13 @@ from blixard.model.security_group import SecurityGroupRecord
 
 
 class FilteredNic(NamedTuple):
-    """An interface of a VM that is in security groups.
+    """An interface of a VM that is in security groups, or is separated from other tenants.
 
     :param address: the only IPv4 address that the guest may use; '' if the cluster assigns none.
     :param groups: the sorted names of the VM's groups.
+    :param separated_tenant: the only tenant that the guest reaches on nat; '' for all.
+    :param has_address_filter: whether the guest is kept from the addresses of others.
+    :param held: those of the network's taken addresses that belong to the VM.
     """
 
     uuid: str
@@ -25,6 +28,10 @@ class FilteredNic(NamedTuple):
     address: str
     groups: tuple[str, ...]
     is_migrating: bool = False
+    network: str = ""
+    separated_tenant: str = ""
+    has_address_filter: bool = False
+    held: tuple[str, ...] = ()
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,15 +42,26 @@ class Policy(msgspec.Struct, frozen=True, kw_only=True):
         over to another node.
     :param selected: for each tenant and `SecurityRule.selector`, the MAC addresses of that tenant's
         VMs with that label or in that group.
-    :param filtered_vms: the UUIDs of the VMs that are in groups.
-    :param local_vms: those of `filtered_vms` that are on this node or are migrating to it.
+    :param filtered_vms: the UUIDs of the VMs that are in groups, or are separated from others.
+    :param grouped_vms: those of `filtered_vms` that are in groups.
+    :param local_vms: those of `filtered_vms` that are on this node or are migrating to it, and
+        have a tap device.
+    :param taken: for each network on which the cluster has not assigned the address of a filtered
+        interface, the addresses of the VMs and of their gateways.
+    :param nat_tenants: the tenant of each interface on nat, by MAC address.
+    :param blocks_loopback: whether a guest on this node is kept from the loopback address.
     """
 
     nics: Mapping[str, FilteredNic] = {}
     groups: Mapping[str, SecurityGroupRecord] = {}
     selected: Mapping[tuple[str, str], tuple[str, ...]] = {}
     filtered_vms: frozenset[str] = frozenset()
+    grouped_vms: frozenset[str] = frozenset()
     local_vms: frozenset[str] = frozenset()
+    taken: Mapping[str, tuple[str, ...]] = {}
+    nat_tenants: Mapping[str, str] = {}
+    nat_subnet: str = ""
+    blocks_loopback: bool = False
 
 
 class Enforcer:
@@ -102,25 +120,37 @@ class Enforcer:
         """Call `on_change` on the running event loop after the host's devices or rules change."""
         return nullcontext()
 
-    def prepare(self, macs: Collection[str]) -> None:
+    def prepare(self, macs: Collection[str], *, has_user_nic: bool = False) -> None:
         """Ensure that interfaces with these MAC addresses cannot start unfiltered.
 
         This call blocks.
+
+        :param has_user_nic: whether one of the interfaces is on the network ``user``.
         """
-        if self.policy().nics.keys() & macs:
+        policy = self.policy()
+        if policy.nics.keys() & macs or (has_user_nic and policy.blocks_loopback):
             self.sync()
 
     def check_nics(self, uuid: str, has_tap_by_mac: Mapping[str, bool]) -> None:
-        """Raise FAILED_PRECONDITION if the VM's security groups cannot filter one of the NICs.
+        """Raise FAILED_PRECONDITION if the VM needs filters, and one of the NICs would have none.
 
         That can happen if the guest resumes with an older definition, as from a snapshot.
         """
         policy = self.policy()
         for mac, has_tap in has_tap_by_mac.items() if uuid in policy.filtered_vms else ():
-            if not (has_tap and mac in policy.nics and policy.nics[mac].uuid == uuid):
+            if has_tap and mac in policy.nics and policy.nics[mac].uuid == uuid:
+                continue
+            if uuid in policy.grouped_vms:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     f"the guest would run with its former interface {mac}, which the VM's security "
                     "groups cannot filter: remove the groups from the VM, and add the groups again "
                     "once the guest runs",
+                )
+            if has_tap:
+                raise BlixardError(
+                    Code.FAILED_PRECONDITION,
+                    f"the guest would run with its former interface {mac}, which cannot be "
+                    "isolated: give the VM an interface with this MAC address on any network "
+                    "except 'user', and try again",
                 )

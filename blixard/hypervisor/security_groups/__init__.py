@@ -4,5 +4,5 @@ See docs/design/networks.md#security-groups for the reasons.
 
 `blixard.hypervisor.networks.security_policy` defines what a host must enforce. `ruleset` translates
 a policy into nftables commands, and `nftables` loads the commands for the guests' tap devices,
-which `taps` finds.
+which `taps` finds. `isolation` and `loopback` add the rules for a VM's setting `isolation`.
 """

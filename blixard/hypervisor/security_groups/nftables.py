@@ -1,6 +1,6 @@
 """Loads the rules of security groups into the host's nftables ruleset.
 
-While a host has a VM that is in a security group, every tap device of libvirt is blocked until this
+While a host has a VM with a filtered interface, every tap device of libvirt is blocked until this
 module has determined whether the device must be filtered. A guest therefore cannot run unfiltered,
 regardless of how its device was created.
 """
@@ -19,12 +19,15 @@ import structlog
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.networks.events import watch_links, watch_ruleset
 from blixard.hypervisor.networks.security_policy import Enforcer, FilteredNic, Policy
+from blixard.hypervisor.networks.table import NetworkTable
 from blixard.hypervisor.networks.tools import run
+from blixard.hypervisor.security_groups import loopback
 from blixard.hypervisor.security_groups.ruleset import TABLE, Ports, Ruleset, guard_script
 from blixard.hypervisor.security_groups.session import NftSession
 from blixard.hypervisor.security_groups.taps import (
     Tap,
     identify_taps,
+    list_gateways,
     list_taps,
     mac_suffix,
     update_taps,
@@ -45,8 +48,10 @@ _RECHECK_SECONDS_MIN, _RECHECK_SECONDS_MAX = 0.1, 30.0
 class NftablesEnforcer(Enforcer):
     """Enforces security groups in the calling thread's network namespace."""
 
-    def __init__(self) -> None:
+    def __init__(self, nat_bridge: str = NetworkTable().nat_name) -> None:
         super().__init__()
+        self._nat_bridge = nat_bridge
+        self._has_exported_loopback = False
         self._lock = threading.Lock()
         self._may_have_table = True  # an earlier process may have left the table
         self._filtered: Mapping[int, FilteredNic] = {}
@@ -57,6 +62,24 @@ class NftablesEnforcer(Enforcer):
         self._guard_script = ""
 
     def sync(self) -> int:
+        try:
+            return self._sync_taps()
+        finally:
+            self._sync_loopback()
+
+    def _sync_loopback(self) -> None:
+        with self._lock:
+            if not self.policy().blocks_loopback:
+                return
+            script = loopback.script(self._nat_bridge)
+            listing = run("nft", "list", "table", "inet", loopback.TABLE, check=False)
+            if not loopback.is_loaded(listing, self._nat_bridge):
+                run("nft", "--file", "-", stdin=script)
+            if not self._has_exported_loopback:
+                self._export(script, suffix="-loopback")
+                self._has_exported_loopback = True
+
+    def _sync_taps(self) -> int:
         with self._lock:
             policy = self.policy()
             if not (policy.local_vms or (self._may_have_table and self._is_confirmed)):
@@ -78,7 +101,7 @@ class NftablesEnforcer(Enforcer):
             filtered, unfiltered, owners = self._classify(policy, taps)
             try:
                 if policy.local_vms or filtered:
-                    self._load(policy, filtered, unfiltered)
+                    self._load(policy, self._ports(policy, taps, filtered, unfiltered))
                 else:
                     self._unload()
             except BlixardError:
@@ -157,9 +180,28 @@ class NftablesEnforcer(Enforcer):
                 unfiltered.append(index)
         return filtered, unfiltered, owners
 
-    def _load(
-        self, policy: Policy, filtered: dict[int, FilteredNic], unfiltered: list[int]
-    ) -> None:
+    def _ports(
+        self,
+        policy: Policy,
+        taps: Mapping[int, Tap],
+        filtered: Mapping[int, FilteredNic],
+        unfiltered: list[int],
+    ) -> Ports:
+        by_suffix = {mac_suffix(mac): tenant for mac, tenant in policy.nat_tenants.items()}
+        tenants = {i: by_suffix[key] for i, key in self._suffixes.items() if key in by_suffix}
+        # A device stays on nat until the node has moved it to the network in the VM's settings.
+        tenants |= {
+            index: nic.separated_tenant
+            for index, nic in filtered.items()
+            if nic.separated_tenant and taps[index].bridge == self._nat_bridge
+        }
+        needs_gateways = any(n.has_address_filter and not n.address for n in filtered.values())
+        by_bridge = list_gateways() if needs_gateways else {}
+        gateways = {index: by_bridge.get(taps[index].bridge, []) for index in filtered}
+        return Ports(filtered, unfiltered, tenants, gateways)
+
+    def _load(self, policy: Policy, ports: Ports) -> None:
+        filtered, unfiltered = ports.filtered, ports.unfiltered
         self._may_have_table = True
         previous, self._filtered = self._filtered, {}
         listing = run("nft", "--terse", "list", "table", "bridge", TABLE, check=False)
@@ -168,7 +210,7 @@ class NftablesEnforcer(Enforcer):
         self._filtered = previous if listing else {}
         now = time.monotonic()
         deadlines = self._resume_deadlines(filtered, now, has_records=bool(listing))
-        ruleset = Ruleset(policy, Ports(filtered, unfiltered))
+        ruleset = Ruleset(policy, ports)
         if ruleset.version not in listing or deadlines != self._resume_until:
             resuming = {
                 index: 0 if deadline == math.inf else math.ceil(deadline - now)
@@ -208,10 +250,11 @@ class NftablesEnforcer(Enforcer):
             run("nft", "delete", "table", "bridge", TABLE, check=False)
         self._may_have_table, self._filtered = False, {}
 
-    def _export(self, script: str) -> None:
+    def _export(self, script: str, suffix: str = "") -> None:
         """Write the file that restores the table when the host's firewall is reloaded."""
         if (path := self._export_path) is None:
             return
+        path = path.with_stem(path.stem + suffix)
         try:
             if script:
                 write_private(path, script.encode())

@@ -10,16 +10,20 @@ A frame passes these chains, once as ``egress`` from a guest and once as ``ingre
    connection. Only replies skip these chains. Every packet from the side that opened a connection
    must match a rule, so removing a rule ends the connections that the rule allowed.
 5. After a migration, the ``replies`` chains, which pass what could be a reply under the rules.
+
+A guest without groups passes at most the fixed rules for ``egress``. `isolation` supplies the rules
+for taken addresses, which precede the profile, and those that separate the tenants on nat.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple
 
 from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
+from blixard.hypervisor.security_groups import isolation
 from blixard.hypervisor.security_groups.connections import (
     EGRESS,
     IDLE_TIMEOUT,
@@ -29,7 +33,7 @@ from blixard.hypervisor.security_groups.connections import (
     tenant_chains,
     tenant_sets,
 )
-from blixard.hypervisor.security_groups.taps import TAP_PREFIX
+from blixard.hypervisor.security_groups.taps import TAP_PREFIX, Gateway
 from blixard.model.security_group import PROTOCOL_NUMBERS, SecurityRule
 
 TABLE, GUARD_TABLE = "blixard_groups", "blixard_groups_guard"
@@ -81,10 +85,16 @@ _FIXED_RULES = {
 
 
 class Ports(NamedTuple):
-    """A host's tap devices, by interface index. A tap device that is not listed is blocked."""
+    """A host's tap devices, by interface index. A tap device that is not listed is blocked.
+
+    :param nat_tenants: the tenant of each device on nat, as far as it is known.
+    :param gateways: the host's gateways on the bridge of each device.
+    """
 
     filtered: Mapping[int, FilteredNic]
     unfiltered: Collection[int]
+    nat_tenants: Mapping[int, str]
+    gateways: Mapping[int, Sequence[Gateway]]
 
 
 class Ruleset:
@@ -97,6 +107,7 @@ class Ruleset:
         self._connection_sets = {"resuming_idle": f"type iface_index; timeout {IDLE_TIMEOUT};"}
         self._sets: dict[str, tuple[str, list[str]]] = {}
         self._add_base(ports)
+        self._add_isolation(ports)
         content = repr((self._chains, self._sets, self._connection_sets))
         self.version = hashlib.sha256(content.encode()).hexdigest()[:16]
         self._chains["ingress"].append(f'counter drop comment "{self.version}"')
@@ -141,12 +152,13 @@ class Ruleset:
             "addresses": ("type iface_index . ipv4_addr;", [f"{i} . {ip}" for i, ip in assigned]),
         }
         for way in _DIRECTIONS:
-            profiles = [f"{index} : goto {self._profile(nic.groups, way)}" for index, nic in nics]
+            profiles = [f"{index} : goto {self._profile(nic, way)}" for index, nic in nics]
             self._sets[f"{way.name}_profiles"] = ("type iface_index : verdict;", profiles)
             self._hooks[way.name] = _hook(way, -250)
             self._chains[way.name] = [
                 *_skip_unfiltered(way),
                 f"meta mark set meta mark | {_MARK}",
+                *(["iif vmap @address_filters"] if way is EGRESS else []),
                 f"{way.device} vmap @{way.name}_profiles",
             ]
             self._hooks[f"{way.name}_unmark"] = _hook(way, -230)
@@ -160,18 +172,47 @@ class Ruleset:
         self._sets["allowed_sources"] = ("type iface_index : verdict;", sources)
         self._chains["other_source"] = ["iif vmap @allowed_sources", "drop"]
 
+    def _add_isolation(self, ports: Ports) -> None:
+        filters = []
+        for index, nic in sorted(ports.filtered.items()):
+            if nic.has_address_filter and not nic.address:
+                name, chain = f"taken_{_digest((nic.network,))}", f"address_filter_{index}"
+                self._sets |= isolation.taken_sets(name, self._policy.taken.get(nic.network, ()))
+                usable = (*nic.held, *self._allowed_addresses(nic.groups))
+                gateways = ports.gateways.get(index, ())
+                self._chains[chain] = list(isolation.address_rules(name, usable, gateways))
+                filters.append(f"{index} : jump {chain}")
+        self._sets["address_filters"] = ("type iface_index : verdict;", filters)
+        separated = [
+            index
+            for index, nic in ports.filtered.items()
+            if nic.separated_tenant and index in ports.nat_tenants
+        ]
+        by_hook = isolation.separation_rules(ports.nat_tenants, separated, self._policy.nat_subnet)
+        for hook, rules in by_hook.items():
+            self._hooks[f"separation_{hook}"] = f"type filter hook {hook} priority -250;"
+            self._chains[f"separation_{hook}"] = rules
+
+    def _allowed_addresses(self, groups: tuple[str, ...]) -> Iterator[str]:
+        for group in groups:
+            yield from self._policy.groups[group].spec.allowed_addresses or ()
+
     def _sources(self, groups: tuple[str, ...]) -> str:
         """Add the chain that drops all but the groups' allowed addresses, and return its name."""
-        specs = (self._policy.groups[group].spec for group in groups)
-        subnets = (IPv4Network(text) for spec in specs for text in spec.allowed_addresses or ())
+        subnets = map(IPv4Network, self._allowed_addresses(groups))
         allowed = ", ".join(map(str, collapse_addresses(subnets)))
         fields = ("ip saddr", "arp saddr ip") if allowed else ()
         name = f"sources_{_digest((allowed,))}"
         self._chains[name] = [*(f"{field} {{ {allowed} }} return" for field in fields), "drop"]
         return name
 
-    def _profile(self, groups: tuple[str, ...], way: Direction) -> str:
-        """Add the chain for the VMs that have exactly these groups, and return its name."""
+    def _profile(self, nic: FilteredNic, way: Direction) -> str:
+        """Add the chain for the VMs that have exactly this NIC's groups, and return its name."""
+        if not (groups := nic.groups):
+            has_fixed_rules = nic.has_address_filter and way is EGRESS
+            name = "profile_addresses" if has_fixed_rules else "profile_open"
+            self._chains[name] = ["jump egress_fixed", "accept"] if has_fixed_rules else ["accept"]
+            return name
         name = f"{way.name}_profile_{_digest(groups)}"
         if name in self._chains:
             return name

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
-from blixard.hypervisor.networks.tools import run
+from blixard.hypervisor.networks.tools import query, run
 
 TAP_PREFIX = "vnet"
 STATUS_DIRECTORY = Path("/run/libvirt/qemu")
@@ -35,6 +35,14 @@ class Tap(NamedTuple):
     mac: str
     is_disconnected: bool
     owner: str
+    bridge: str
+
+
+class Gateway(NamedTuple):
+    """A default gateway of the host. `mac` is '' if the host has no neighbour entry for it."""
+
+    address: str
+    mac: str
 
 
 def list_taps() -> dict[int, Tap]:
@@ -44,6 +52,20 @@ def list_taps() -> dict[int, Tap]:
         for link in json.loads(run("ip", "-json", "link", "show"))
         if link.get("ifname", "").startswith(TAP_PREFIX) and "master" in link
     }
+
+
+def list_gateways() -> dict[str, list[Gateway]]:
+    """Return the host's default gateways, by the device through which they are reached."""
+    neighbours = query("ip", "neighbour", "show")
+    macs = {(entry["dev"], entry["dst"]): entry.get("lladdr", "") for entry in neighbours}
+    gateways: dict[str, list[Gateway]] = {}
+    for family in ("-4", "-6"):
+        for route in query("ip", family, "route", "show", "default"):
+            for hop in route.get("nexthops", [route]):
+                if address := hop.get("gateway"):
+                    mac = macs.get((hop["dev"], address), "")
+                    gateways.setdefault(hop["dev"], []).append(Gateway(address, mac))
+    return gateways
 
 
 def identify_taps(taps: Mapping[int, Tap], expected: Collection[str]) -> dict[int, str]:
@@ -97,4 +119,5 @@ def update_taps(
 def _read_tap(link: Mapping[str, Any]) -> Tap:
     alias = link.get("ifalias", "")
     owner = alias.partition(_OWNER)[2]
-    return Tap(link["ifname"], link.get("address", ""), alias.startswith(_DISCONNECTED), owner)
+    is_disconnected = alias.startswith(_DISCONNECTED)
+    return Tap(link["ifname"], link.get("address", ""), is_disconnected, owner, link["master"])

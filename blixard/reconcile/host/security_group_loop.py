@@ -79,15 +79,16 @@ class SecurityGroupLoop:
     async def _watch(self) -> None:
         """Wake the loop when the policy changes.
 
-        Once there is a security group, also wake the loop when the host's tap devices or firewall
-        rules change.
+        Once there is a security group or an isolated VM, also wake the loop when the host's tap
+        devices or firewall rules change.
         """
         seen, watches_host = None, False
         with ExitStack() as stack:
             async for _ in self._ports.watch():
                 if (policy := self._view()) is not seen:
                     seen = policy
-                    if policy.groups and not watches_host:
+                    has_filters = policy.groups or policy.nics or policy.blocks_loopback
+                    if has_filters and not watches_host:
                         watches_host = True
                         stack.enter_context(self._enforcer.watch(self._wakeup.set))
                     self._wakeup.set()

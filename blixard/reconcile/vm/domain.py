@@ -24,6 +24,7 @@ from blixard.hypervisor.contract.backend import (
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
+from blixard.model.isolation import blocks_loopback
 from blixard.model.machine_layout import MachineLayout
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.replicated.records import VmRecord
@@ -104,6 +105,7 @@ def build_domain(
         boot_order=tuple(map(BootDevice, spec.boot_order)) or DEFAULT_BOOT_ORDER,
         cpu_model=spec.cpu_model,
         hardware_revision=spec.hardware_revision,
+        blocks_loopback=blocks_loopback(spec),
         io_limits=IoLimits(
             disk_mib_per_second=spec.disk_limit_mib_per_second,
             disk_iops=spec.disk_limit_iops,

@@ -6,12 +6,15 @@ from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Observation
+from blixard.model import isolation
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.pending_change import ChangeState
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_disk_too_small, is_off, pending_disk_steps
+
+_FILTER_FIELDS = isolation.FIELDS | {"security_groups"}
 
 
 async def report_result(
@@ -29,7 +32,7 @@ async def report_result(
             await _propose(ports, record, ChangeState.FAILED, failure)
         return
     fields = () if is_off(observed) else record.live_change.fields
-    if "security_groups" in fields and (error := await _load_filters(ports)):
+    if not _FILTER_FIELDS.isdisjoint(fields) and (error := await _load_filters(ports)):
         await _propose(ports, record, ChangeState.FAILED, error)
         return
     closed_ports = ports.status_notes.get(record.uuid, "") if "nics" in fields else ""

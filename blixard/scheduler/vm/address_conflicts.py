@@ -11,6 +11,7 @@ from typing import NoReturn
 
 from blixard.cloud_init import network
 from blixard.model.errors import BlixardError, Code
+from blixard.model.isolation import has_address_filter
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, Power, VmSpec
 from blixard.state.cluster import ClusterState
@@ -31,6 +32,7 @@ def network_config_addresses(spec: VmSpec) -> frozenset[str]:
 
 def check_new_addresses(state: ClusterState, vm: VmRecord, old: VmSpec | None) -> None:
     """Refuse each address that the VM gains and that another VM uses."""
+    _check_new_gateways(state, vm, old)
     known = {} if old is None else _claims(old)
     claims = {
         ip: new
@@ -47,10 +49,32 @@ def check_new_addresses(state: ClusterState, vm: VmRecord, old: VmSpec | None) -
             name = describe_vm(state, other)
             remedy = "restart that VM first" if other.reboot_required else "choose another address"
             _refuse(vm, f"the guest of {name} still uses {ip}: {remedy}, {_OPT_OUT}")
-        gateways = [(ip, nic.network) for nic in other.spec.nics for ip in nic.gateways or ()]
-        if ip := _first_shared(state, vm, claims, other, gateways):
+        if ip := _first_shared(state, vm, claims, other, _gateways(other.spec)):
             name = describe_vm(state, other)
             _refuse(vm, f"{ip} is the gateway of {name}: choose another address, {_OPT_OUT}")
+
+
+def _check_new_gateways(state: ClusterState, vm: VmRecord, old: VmSpec | None) -> None:
+    """Refuse a gateway whose address a VM has that its address filter would then disconnect."""
+    gateways: _Claims = {}
+    for ip, name in _gateways(vm.spec) - (set() if old is None else _gateways(old)):
+        gateways.setdefault(ip, set()).add(name)
+    if not gateways or vm.spec.allow_duplicate_addresses:
+        return
+    for other in _others(state, vm):
+        if not has_address_filter(other.spec, other.owner):
+            continue
+        used = _configured(other.spec, gateways) + _reported(other, gateways)
+        if ip := _first_shared(state, vm, gateways, other, used):
+            _refuse(
+                vm,
+                f"{ip} is in use by {describe_vm(state, other)}, which may not be a gateway: "
+                "choose another gateway, or set allow_duplicate_addresses on that VM",
+            )
+
+
+def _gateways(spec: VmSpec) -> set[tuple[str, str]]:
+    return {(ip, nic.network) for nic in spec.nics for ip in nic.gateways or ()}
 
 
 def check_start(state: ClusterState, vm: VmRecord) -> None:

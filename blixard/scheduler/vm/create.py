@@ -14,7 +14,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import EMPTY_BASE, ImageRecord, VmRecord
 from blixard.model.standby import Protect
 from blixard.model.tenant import stored
-from blixard.model.vm import DesiredState, Graphics, NicSpec, Power, VmSpec
+from blixard.model.vm import DesiredState, Graphics, Isolation, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
 from blixard.scheduler.placement import filters as placement
@@ -46,6 +46,7 @@ from blixard.scheduler.vm.machine_layout import usable_layout
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
+from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.pools import disks as pools
 from blixard.state.pools.failover import ha_warnings
 
@@ -242,6 +243,7 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         disks=disks,
         boot_order=spec.boot_order if "boot_order" in desired.given else (),
         hardware_revision=_hardware_revision(desired),
+        isolation=spec.isolation if upgrade_is_finished(state) else Isolation.NONE,
         pool=stored_pool_name(spec.pool),
         placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
         protect=spec.protect.complete() if "protect" in desired.given else Protect(),

@@ -39,7 +39,10 @@ def plan_undelete(
             Code.ALREADY_EXISTS, message, field="new_name", reason=Reason.NAME_IN_USE
         )
     if name != vm.name:  # The VM that has taken the name has usually also taken the role.
-        vm = replace(vm, spec=with_policy_of_copy(vm.spec))
+        spec = with_policy_of_copy(vm.spec)
+        if not upgrade_is_finished(state):
+            spec = replace(spec, isolation=vm.spec.isolation)
+        vm = replace(vm, spec=spec)
     has_new_policy = vm.spec != deleted.vm.spec
     if has_new_policy and not upgrade_is_finished(state):
         message = (

@@ -18,6 +18,7 @@ from blixard.model.data_version import UNVERSIONED, DataVersion
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
 from blixard.model.image import restored_image_name
+from blixard.model.isolation import has_address_filter
 from blixard.model.machine_layout import MachineLayout
 from blixard.model.pending_change import ChangeState
 from blixard.model.placement import ANY_NODE, NodeVerdict
@@ -329,6 +330,9 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if spec.nics != record.spec.nics:
         static_addresses.check_no_network_config(spec)
         address_conflicts.check_new_addresses(state, replace(record, spec=spec), record.spec)
+    if has_address_filter(spec, new_owner or owner) and not has_address_filter(record.spec, owner):
+        # The filter would disconnect a router or a duplicate.
+        address_conflicts.check_new_addresses(state, replace(record, spec=spec), None)
     current_power = effective_power(record)
     power_change = _power_change(record, current_power, desired)
     if power_change is not None and record.reverting_to is not None:

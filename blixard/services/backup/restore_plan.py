@@ -35,6 +35,7 @@ from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.machine_layout import restored_layout, usable_layout
 from blixard.scheduler.vm.update import DesiredVm, given_fields
+from blixard.services.authz.exemptions import without_exemptions
 from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.replication.fencing import Fence
@@ -135,6 +136,9 @@ class RestorePlan:
             planning_state, images=planning_state.images.insert(image.key, image)
         )
         spec, network_warnings = self._adapt_networks(planning_state, pools.spec, local_vm)
+        if old is None and not self._ctx.authorizer.may_exempt(node_ctx, self._ctx.call):
+            spec, isolation_warnings = without_exemptions(state, spec, self._tenant)
+            network_warnings += isolation_warnings
         spec, model_warnings = without_unavailable_models(state, spec)
         spec, device_warnings = omit_unavailable_devices(
             planning_state, spec, tenant=self._tenant, nodes=[self._node]

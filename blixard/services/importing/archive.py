@@ -19,13 +19,14 @@ from blixard.model.errors import invalid
 from blixard.model.formats.vm_archive import DISKS
 from blixard.model.image import ImageFormat
 from blixard.model.tenant import DEFAULT
-from blixard.model.vm import Power, VmSpec
+from blixard.model.vm import Isolation, Power, VmSpec
 from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.networks import omit_missing_groups
 from blixard.scheduler.backup.pools import choose_pools
 from blixard.scheduler.placement.platform import without_unavailable_models
 from blixard.scheduler.vm import identity, static_addresses
 from blixard.scheduler.vm.machine_layout import usable_layout
+from blixard.services.authz.exemptions import without_exemptions
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.imports import rename_error_fields
@@ -82,6 +83,10 @@ async def _import_archive(
     spec, _, warnings = choose_pools(state, spec, tenant=tenant, nodes=nodes)
     starts = request.power is Power.RUNNING
     spec, group_warnings = omit_missing_groups(state, spec, tenant, starts=starts)
+    spec = replace(spec, isolation=Isolation.STANDARD)
+    if not ctx.authorizer.may_exempt(ctx.node_ctx, ctx.call):
+        spec, isolation_warnings = without_exemptions(state, spec, tenant)
+        warnings += isolation_warnings
     spec, model_warnings = without_unavailable_models(state, spec)
     spec, device_warnings = omit_unavailable_devices(state, spec, tenant=tenant, nodes=nodes)
     warnings += group_warnings + model_warnings + device_warnings

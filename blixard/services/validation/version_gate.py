@@ -31,7 +31,7 @@ NEW_METHODS: frozenset[str] = frozenset(
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
-    VmSpec: frozenset({"allow_duplicate_addresses"}),
+    VmSpec: frozenset({"allow_duplicate_addresses", "isolation", "allow_host_loopback"}),
     Retention: frozenset({"yearly"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),

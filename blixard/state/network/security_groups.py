@@ -5,15 +5,18 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
+from blixard.model.isolation import has_address_filter, is_separated
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec
-from blixard.model.vm import USER_NETWORK
+from blixard.model.syntax.subnet import host_mac
+from blixard.model.vm import NAT_NETWORK, USER_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 RuleResult = tuple[ClusterState, str]
+_FIRST_BYTES = tuple(f"{first:02x}" for first in range(0, 256, 2))
 
 
 def put(state: ClusterState, command: c.Command, body: PutSecurityGroup) -> RuleResult:
@@ -73,12 +76,10 @@ def put_audit_fields(
 
 
 def check_vm(state: ClusterState, vm: VmRecord, old: VmRecord | None) -> None:
-    """Check that the groups of a new or changed VM exist, and can be enforced.
+    """Check that the groups of a new or changed VM exist, and that its filters can be enforced.
 
-    :raises Refused: NOT_FOUND or FAILED_PRECONDITION.
+    :raises Refused: NOT_FOUND, ALREADY_EXISTS or FAILED_PRECONDITION.
     """
-    if not (state.security_groups or vm.spec.security_groups):
-        return
     if old is not None and _checked_fields(old) == _checked_fields(vm):
         return
     for name in vm.spec.security_groups:
@@ -93,11 +94,34 @@ def check_vm(state: ClusterState, vm: VmRecord, old: VmRecord | None) -> None:
     for position, nic in enumerate(vm.spec.nics):
         if vm.spec.security_groups:
             _check_network(state, nic.network, f"spec.nics[{position}].network")
+        if has_address_filter(vm.spec, vm.owner):
+            _check_address_filter(state, nic, f"spec.nics[{position}]")
         _check_mac(state, vm, nic.mac, f"spec.nics[{position}].mac")
 
 
 def _checked_fields(vm: VmRecord) -> tuple[object, ...]:
-    return vm.owner, vm.spec.security_groups, vm.spec.nics
+    spec = vm.spec
+    return vm.owner, spec.security_groups, spec.nics, spec.isolation, spec.allow_duplicate_addresses
+
+
+def _check_address_filter(state: ClusterState, nic: NicSpec, field: str) -> None:
+    network = state.networks.get(nic.network)
+    if network is not None and network.spec.trunk:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the addresses of a tenant's VM cannot be filtered on the VLAN trunk '{nic.network}': "
+            "choose another network, or have an administrator set allow_duplicate_addresses",
+            field=f"{field}.network",
+        )
+    subnets = [node.nat_subnet for node in state.nodes.values() if nic.network == NAT_NETWORK]
+    subnets += [] if network is None else [network.spec.subnet]
+    if any(subnet and host_mac(subnet) == nic.mac for subnet in subnets):
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"{nic.mac} is the address of the gateway of network {nic.network}: omit the MAC "
+            "address to have a free one assigned",
+            field=f"{field}.mac",
+        )
 
 
 def _check_network(state: ClusterState, name: str, field: str) -> None:
@@ -130,8 +154,13 @@ def is_ambiguous_mac(state: ClusterState, vm: VmRecord, mac: str) -> bool:
     would therefore give the same tap address.
     """
     own = {nic.mac for nic in vm.spec.nics}
-    for similar in {f"{first:02x}{mac[2:]}" for first in range(0, 256, 2)} - {mac}:
-        others = [state.vms[uuid] for uuid in state.macs.get(similar, ()) if uuid != vm.uuid]
-        if (similar in own or others) and any(user.spec.security_groups for user in (vm, *others)):
-            return True
+    for similar in {first + mac[2:] for first in _FIRST_BYTES} - {mac}:
+        if similar in own or similar in state.macs:
+            others = [state.vms[uuid] for uuid in state.macs.get(similar, ()) if uuid != vm.uuid]
+            if (similar in own or others) and any(map(_is_filtered, (vm, *others))):
+                return True
     return False
+
+
+def _is_filtered(vm: VmRecord) -> bool:
+    return bool(vm.spec.security_groups) or is_separated(vm.spec, vm.owner)

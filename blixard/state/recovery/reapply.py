@@ -32,6 +32,7 @@ _INTERDEPENDENT = frozenset(
         *("vcpus", "memory_mib", "max_vcpus", "max_memory_mib", "boot_order"),
         *("protect", "quiesce_replicas", "ha", "max_loss_seconds", "on_crash"),
         *("security_groups", "network_limit_mbit_per_second"),
+        *("isolation", "allow_host_loopback", "allow_duplicate_addresses"),
     }
 )
 """The settings that are known to be valid only with the rest of the outdated record."""

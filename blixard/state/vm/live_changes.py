@@ -21,7 +21,7 @@ from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import permits
 
-_OUTSIDE_DEFINITION = {"disk_mib", "security_groups"}
+_OUTSIDE_DEFINITION = {"disk_mib", "security_groups", "allow_duplicate_addresses"}
 """The fields that the node applies, although they are not part of the domain definition."""
 
 

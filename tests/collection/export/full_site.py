@@ -83,6 +83,8 @@ WEB = {
     "cloud_init_seed": "auto",
     "dhcp_identifier": "mac",
     "allow_duplicate_addresses": True,
+    "isolation": "none",
+    "allow_host_loopback": True,
     "cpu_model": "fake",
     "hardware_revision": 0,
     "video": "none",

@@ -62,7 +62,7 @@ HARMLESS = {
     "nics.static_addresses nics.gateways "
     "labels hostname user dns_servers ssh_keys password packages user_data network_config "
     "boot_order cpu_model hardware_revision devices video dhcp_identifier "
-    "allow_duplicate_addresses "
+    "allow_duplicate_addresses isolation allow_host_loopback "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 cloud_init_seed "

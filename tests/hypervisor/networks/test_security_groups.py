@@ -44,6 +44,7 @@ def policy(nic: FilteredNic = NIC, **rules: Any) -> Policy:
         groups={"web-1": group},
         selected={("team-a", "role=peer"): (PEER_MAC,)},
         filtered_vms=frozenset({nic.uuid}),
+        grouped_vms=frozenset({nic.uuid}),
         local_vms=frozenset({nic.uuid}),
     )
 
@@ -66,8 +67,8 @@ class Site:
         ip(guest, f"address add fd00::{number}/64 dev eth0 nodad")
         return guest
 
-    def start_daemon(self) -> NftablesEnforcer:
-        enforcer = NftablesEnforcer()
+    def start_daemon(self, nat_bridge: str = "blixard-nat") -> NftablesEnforcer:
+        enforcer = NftablesEnforcer(nat_bridge)
         enforcer.use(lambda: self.policy, self.export_path, lambda uuid: uuid in self.vms)
         self.stack.callback(enforcer.close)
         return enforcer

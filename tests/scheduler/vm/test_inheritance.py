@@ -13,6 +13,7 @@ from blixard.scheduler.vm.identity import for_copy, for_restore
 from tests.model.test_vm_fields import example
 
 SHAPED = {"name", "nics", "network_config", "placement", "generation_id", "dhcp_identifier"}
+SHAPED |= {"isolation"}
 """Fields of which a part follows another class. The tests of the operations cover them."""
 
 

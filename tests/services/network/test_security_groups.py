@@ -131,10 +131,10 @@ async def test_the_policy_follows_groups_and_labels(node: InProcessNode) -> None
     await put(node, ingress=(FROM_WEB,))
     await node.apply("db1", image="tiny", nics=NAT, security_groups=("db",))
     db, web = node.vm("db1"), node.vm("web1")
-    (nic,) = policy().nics.values()
+    (nic,) = (nic for nic in policy().nics.values() if nic.groups)
     assert nic[:4] == (db.uuid, db.spec.nics[0].mac, db.spec.nics[0].address, ("db",))
     assert policy().selected == {("default", "role=web"): (web.spec.nics[0].mac,)}
-    assert policy().local_vms == {db.uuid}
+    assert policy().grouped_vms == {db.uuid} <= policy().local_vms
     has_vm = node.backend.security_groups.has_vm
     assert has_vm(db.uuid) and not has_vm("the-uuid-of-an-orphan")
 

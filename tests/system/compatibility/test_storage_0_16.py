@@ -100,7 +100,9 @@ def test_guest_keeps_its_old_rbd_images_snapshot_and_checkpoint(
         wait_until(lambda: not client.pool(POOL).nodes[0].problem, "the pool works", SECONDS)
         client.upload_image(tmp_path / IMAGE, IMAGE, "1")
         client.init_vm_backup_store()
-        name = site.start("old", disk_mib=16, disks=(DiskSpec("data", 16),))
+        name = site.start(
+            "old", disk_mib=16, disks=(DiskSpec("data", 16),), allow_host_loopback=False
+        )
         root, volume = client.vm(name).uuid, client.volume("data").uuid
         write_as_guest(name, 1, 8 * MIB)
         write_as_guest(name, 2, MIB, disk=VOLUME)

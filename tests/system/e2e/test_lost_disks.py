@@ -63,7 +63,8 @@ def test_missing_image_stays_lost_and_an_orphan_is_adopted(site: Site) -> None:
     (orphan,) = client.unused_data(pool=POOL).entries
     assert orphan.uuid == ORPHAN_UUID
     adopted = f"{name}-adopted"
-    client.adopt_unused_data(orphan.id, new_name=adopted, spec=VmSpec(memory_mib=64))
+    spec = VmSpec(memory_mib=64, allow_host_loopback=True)
+    client.adopt_unused_data(orphan.id, new_name=adopted, spec=spec)
     start(site, adopted)
     # The adopted VM has no image, so its backup must include the data of the clone's parent.
     backup = client.backup_vm(adopted)

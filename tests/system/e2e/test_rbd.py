@@ -48,6 +48,7 @@ class Site:
     def start(self, name: str, **fields: object) -> str:
         """Start a VM, by default in the RBD pool, and return its unique name."""
         name = f"e2e-{os.getpid()}-{name}"
+        fields.setdefault("allow_host_loopback", True)  # the test's Ceph listens there
         spec = VmSpec(name=name, memory_mib=64, **{"image": IMAGE, "pool": POOL, **fields})  # type: ignore[arg-type]
         self.client.create_vm(spec, power=Power.RUNNING)
         self.client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=SECONDS)

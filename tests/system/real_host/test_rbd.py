@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.client import Client
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
@@ -48,7 +49,7 @@ def test_a_confined_guest_boots_from_rbd_and_gets_a_volume(
     client.upload_image(tmp_path / "image", "boot-sector", "1")
 
     spec = VmSpec(name=NAME, image="boot-sector", memory_mib=64, disk_mib=8, pool=POOL)
-    client.create_vm(spec, power=Power.RUNNING)
+    client.create_vm(replace(spec, allow_host_loopback=True), power=Power.RUNNING)
     client.wait_vm(
         NAME, [WaitCondition.CONSOLE], console_text=READY.decode(), timeout_seconds=SECONDS
     )

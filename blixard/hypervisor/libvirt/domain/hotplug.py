@@ -18,9 +18,17 @@ from blixard.hypervisor.libvirt.networks.nics import renew_leases, update_nics
 from blixard.hypervisor.libvirt.pci_addresses import persist_addresses
 from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, mark_xml, read_definition
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
-from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations, has_boot_roms, queue_count
+from blixard.hypervisor.libvirt.xml.nics import (
+    USER,
+    dhcp_reservations,
+    has_boot_roms,
+    queue_count,
+    read_nics,
+)
+from blixard.hypervisor.libvirt.xml.process_group import confined_user
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup
-from blixard.hypervisor.networks.table import NetworkTable
+from blixard.hypervisor.libvirt.xml.text import from_xml
+from blixard.hypervisor.networks.table import USER_NETWORK, NetworkTable
 from blixard.model.errors import BlixardError, Code
 
 
@@ -50,15 +58,7 @@ def update(
             # Update the limits first, because libvirt attaches a volume only if the volume's limits
             # equal the limits of the attached disks.
             lambda: update_disk_limits(running, domain.io_limits),
-            lambda: update_nics(
-                connect,
-                running,
-                domain.nics,
-                networks,
-                owner,
-                boot_roms=has_boot_roms(domain),
-                queues=queue_count(domain),
-            ),
+            lambda: _update_nics(connect, running, domain, networks, owner),
             lambda: update_network_limit(running, domain.io_limits),
             lambda: _resize(running, domain),
             lambda: update_disks(running, domain, find_connection),
@@ -101,6 +101,33 @@ def run_all(*steps: Callable[[], None]) -> None:
     message = "; ".join(error.message for error in errors)
     reason = first.reason if all(error.reason == first.reason for error in errors) else ""
     raise BlixardError(first.code, message, retry_after=first.retry_after, reason=reason) from first
+
+
+def _update_nics(
+    connect: Any, running: Any, domain: Domain, networks: NetworkTable, owner: str
+) -> None:
+    """Update the NICs, except for new ones on ``user`` that the running QEMU cannot confine."""
+    live, postponed = from_xml(running.XMLDesc()), []
+    if domain.blocks_loopback and not confined_user(live):
+        attached = {nic.mac for nic in read_nics(live) if nic.kind == USER}
+        on_user = (nic.mac for nic in domain.nics if nic.network == USER_NETWORK)
+        postponed = [mac for mac in on_user if mac not in attached]
+    update_nics(
+        connect,
+        running,
+        [nic for nic in domain.nics if nic.mac not in postponed],
+        networks,
+        owner,
+        boot_roms=has_boot_roms(domain),
+        queues=queue_count(domain),
+    )
+    if postponed:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the guest was started without isolation, so interface {postponed[0]} would reach the "
+            "host's loopback address: the interface is added at the guest's next start",
+            field="nics",
+        )
 
 
 def _resize(running: Any, domain: Domain) -> None:

@@ -36,7 +36,7 @@ from blixard.hypervisor.libvirt.domain.lookup import (
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.observe import disk_size
 from blixard.hypervisor.libvirt.domain.secure_boot import prepare_variables
-from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu, process_user
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks import vhost
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
@@ -50,6 +50,7 @@ from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
 from blixard.hypervisor.libvirt.xml.nics import USER, NicDefinition, dhcp_reservations, read_nics
+from blixard.hypervisor.libvirt.xml.process_group import confined_user, set_confined_user
 from blixard.hypervisor.libvirt.xml.rbd import ConnectionLookup, no_connections
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.libvirt.xml.video import add_missing_card
@@ -89,6 +90,10 @@ def define(
     """
     existing = look_up(connect, domain.uuid, owner)
     old_reservations = {} if existing is None or existing.mark is None else existing.mark.addresses
+    if domain.blocks_loopback:
+        root = from_xml(xml)
+        set_confined_user(root, process_user(connect))
+        xml = to_xml(root)
     with translate_firmware_errors():
         connect.defineXMLFlags(
             with_current_addresses(connect, xml, domain.layout, source_xml),
@@ -323,7 +328,8 @@ def _upgrade_definition(connect: Any, stopped: Any) -> None:
     """Update a definition, which may be from an older version, in ways that need a cold start."""
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
     root = from_xml(stopped.XMLDesc(flags))
-    if vhost.limit_features(root) | add_missing_card(root):
+    user = confined_user(root) and process_user(connect)  # libvirt's settings may have changed
+    if vhost.limit_features(root) | add_missing_card(root) | set_confined_user(root, user):
         connect.defineXML(to_xml(root))
 
 

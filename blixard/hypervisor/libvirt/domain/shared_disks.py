@@ -12,6 +12,7 @@ always belong to QEMU's user.
 from __future__ import annotations
 
 import os
+import pwd
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
@@ -30,6 +31,15 @@ def process_owner(connect: Any, /) -> tuple[int, int]:
             uid, gid = model.findtext("baselabel", "+0:+0").split(":")
             return int(uid), int(gid)
     return 0, 0
+
+
+def process_user(connect: Any, /) -> str:
+    """Return the user that runs guests, by name if possible, because IDs differ between hosts."""
+    uid, _ = process_owner(connect)
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return f"+{uid}"
 
 
 def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:

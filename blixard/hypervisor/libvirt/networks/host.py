@@ -46,7 +46,8 @@ def prepare(
     :param all_macs: the MACs of all the VM's NICs if `nics` is a subset, to number a NIC in errors.
     """
     nics = tuple(nics)
-    table.security_groups.prepare({nic.mac for nic in nics})
+    has_user_nic = any(nic.kind == USER for nic in nics)
+    table.security_groups.prepare({nic.mac for nic in nics}, has_user_nic=has_user_nic)
     for index, nic in enumerate(nics):
         if nic.kind == BRIDGE:
             _check_bridge(all_macs.index(nic.mac) if all_macs else index, nic.source, table)

@@ -52,6 +52,7 @@ from blixard.hypervisor.libvirt.xml.identity import replace_generation_id
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import NicDefinition, read_nics
+from blixard.hypervisor.libvirt.xml.process_group import confined_user, set_confined_user
 from blixard.hypervisor.libvirt.xml.rbd import source_path
 from blixard.hypervisor.libvirt.xml.snapshot_disks import set_disk_paths
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
@@ -311,7 +312,8 @@ def _update_definition(
 
     Hot-plugged vCPUs are also marked as present from the start, because QEMU could not load the
     snapshot otherwise. A `generation_uuid` replaces the snapshot's generation ID. The disks are
-    tuned for every snapshot, because a revert can also boot the guest.
+    tuned for every snapshot, because a revert can also boot the guest. For the same reason, every
+    snapshot gets the VM's current access to the host's loopback address.
     """
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
@@ -320,6 +322,9 @@ def _update_definition(
     has_memory = _power_state(root) is not Power.STOPPED
     changed = has_memory and pin_added_vcpus(definition)
     changed |= tune_disks(definition)
+    user = confined_user(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
+    for saved in (definition, *root.iterfind("inactiveDomain")):
+        changed |= set_confined_user(saved, user)
     for saved in (definition, *root.iterfind("inactiveDomain")) if has_memory else ():
         changed |= use_current_networks(saved, nics)
         if generation_uuid:

@@ -484,24 +484,43 @@ options:
         description:
           - Allow an address that another VM has in its network-config, uses as its gateway or still has
             in its guest, as for a router or a cold standby. Two interfaces can never have the same static
-            address.
+            address. Outside the tenant default, this also turns off the VM's address filter, and only
+            an administrator can set it.
         type: bool
         version_added: 0.20.0
-      disk_rate_limit: &id039
+      isolation: &id039
+        description:
+          - With standard, the guest does not reach its host's loopback address. Outside the tenant default,
+            it also does not reach other tenants on nat, and cannot use the address of another VM or a
+            gateway. Only an administrator can select none, which VMs from before version 0.20.0 have.
+            A change applies to a running guest immediately.
+          - The default for a new VM is V(standard).
+        type: str
+        choices:
+          - none
+          - standard
+        version_added: 0.20.0
+      allow_host_loopback: &id040
+        description:
+          - Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and the host's
+            guests on nat. Only an administrator can set this. A change applies to a running guest immediately.
+        type: bool
+        version_added: 0.20.0
+      disk_rate_limit: &id041
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id040
+      disk_iops_limit: &id042
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id041
+      network_rate_limit: &id043
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -509,12 +528,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id042
+      hostname: &id044
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id043
+      user_data: &id045
         description:
           - cloud-init user-data, which the guest reads at the first boot. Later changes of SSH keys and
             the password reach the guest through its agent. It is stored encrypted and shown only as a
@@ -526,7 +545,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id044
+      network_config: &id046
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -535,7 +554,7 @@ options:
           - A clone inherits a configuration without static addresses, updated with the clone's MAC addresses.
             An empty string removes the configuration of a VM that gets a static address in the same task.
         type: str
-      dns_servers: &id045
+      dns_servers: &id047
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Only a VM with a static address can change them later. Changes
@@ -543,7 +562,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      dhcp_identifier: &id046
+      dhcp_identifier: &id048
         description:
           - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac
             makes cloud-init select the MAC address. A clone, and a backup or an archive that becomes
@@ -554,7 +573,7 @@ options:
           - auto
           - mac
         version_added: 0.19.0
-      firmware: &id047
+      firmware: &id049
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -563,7 +582,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id048
+      graphics: &id050
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -575,7 +594,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id049
+      os: &id051
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -589,7 +608,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id050
+      disk_bus: &id052
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -601,7 +620,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id051
+      nic_model: &id053
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -614,7 +633,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id052
+      clock: &id054
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -624,31 +643,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id053
+      tpm: &id055
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id054
+      secure_boot: &id056
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id055
+      hyperv: &id057
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id056
+      drivers: &id058
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id057
+      generation_id: &id059
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -656,26 +675,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id058
+      smbios_uuid: &id060
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id059
+      smbios_serial: &id061
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id060
+      secure_boot_2023: &id062
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id061
+      boot_order: &id063
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -684,7 +703,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id062
+      hardware_revision: &id064
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -692,7 +711,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id063
+      devices: &id065
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -701,7 +720,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id064
+      video: &id066
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -713,7 +732,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id065
+      cloud_init_seed: &id067
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -725,7 +744,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id066
+      quiesce_replicas: &id068
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -736,7 +755,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id067
+      quiesce_backups: &id069
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -746,7 +765,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id068
+      ha: &id070
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -760,7 +779,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id069
+      max_loss: &id071
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -769,7 +788,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id070
+      on_crash: &id072
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.
             Turning high availability on selects restart, unless this setting is given too.'
@@ -780,7 +799,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id071
+      autostart: &id073
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -790,13 +809,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id072
+      autostart_order: &id074
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id073
+      autostart_delay: &id075
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -863,39 +882,41 @@ options:
       pool: *id036
       security_groups: *id037
       allow_duplicate_addresses: *id038
-      disk_rate_limit: *id039
-      disk_iops_limit: *id040
-      network_rate_limit: *id041
-      hostname: *id042
-      user_data: *id043
-      network_config: *id044
-      dns_servers: *id045
-      dhcp_identifier: *id046
-      firmware: *id047
-      graphics: *id048
-      os: *id049
-      disk_bus: *id050
-      nic_model: *id051
-      clock: *id052
-      tpm: *id053
-      secure_boot: *id054
-      hyperv: *id055
-      drivers: *id056
-      generation_id: *id057
-      smbios_uuid: *id058
-      smbios_serial: *id059
-      secure_boot_2023: *id060
-      boot_order: *id061
-      hardware_revision: *id062
-      devices: *id063
-      video: *id064
-      cloud_init_seed: *id065
-      quiesce_replicas: *id066
-      quiesce_backups: *id067
-      ha: *id068
-      max_loss: *id069
-      on_crash: *id070
-      autostart: *id071
-      autostart_order: *id072
-      autostart_delay: *id073
+      isolation: *id039
+      allow_host_loopback: *id040
+      disk_rate_limit: *id041
+      disk_iops_limit: *id042
+      network_rate_limit: *id043
+      hostname: *id044
+      user_data: *id045
+      network_config: *id046
+      dns_servers: *id047
+      dhcp_identifier: *id048
+      firmware: *id049
+      graphics: *id050
+      os: *id051
+      disk_bus: *id052
+      nic_model: *id053
+      clock: *id054
+      tpm: *id055
+      secure_boot: *id056
+      hyperv: *id057
+      drivers: *id058
+      generation_id: *id059
+      smbios_uuid: *id060
+      smbios_serial: *id061
+      secure_boot_2023: *id062
+      boot_order: *id063
+      hardware_revision: *id064
+      devices: *id065
+      video: *id066
+      cloud_init_seed: *id067
+      quiesce_replicas: *id068
+      quiesce_backups: *id069
+      ha: *id070
+      max_loss: *id071
+      on_crash: *id072
+      autostart: *id073
+      autostart_order: *id074
+      autostart_delay: *id075
 """

@@ -119,6 +119,26 @@ options:
     description:
       - Allow an address that another VM has in its network-config, uses as its gateway or still has in
         its guest, as for a router or a cold standby. Two interfaces can never have the same static address.
+        Outside the tenant default, this also turns off the VM's address filter, and only an administrator
+        can set it.
+    type: bool
+    version_added: 0.20.0
+  isolation:
+    description:
+      - With standard, the guest does not reach its host's loopback address. Outside the tenant default,
+        it also does not reach other tenants on nat, and cannot use the address of another VM or a gateway.
+        Only an administrator can select none, which VMs from before version 0.20.0 have. A change applies
+        to a running guest immediately.
+      - The default for a new VM is V(standard).
+    type: str
+    choices:
+      - none
+      - standard
+    version_added: 0.20.0
+  allow_host_loopback:
+    description:
+      - Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and the host's
+        guests on nat. Only an administrator can set this. A change applies to a running guest immediately.
     type: bool
     version_added: 0.20.0
   disk_rate_limit:

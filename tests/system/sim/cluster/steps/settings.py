@@ -9,6 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from blixard.cloud_init.first_boot import user_data
+from blixard.model import isolation
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
@@ -16,7 +17,7 @@ from blixard.model.network import NetworkSpec
 from blixard.model.replicated.members import MemberRole
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.tenant import SHARED
-from blixard.model.vm import VmSpec
+from blixard.model.vm import Isolation, VmSpec
 from tests.support.simulation import threads
 from tests.support.ssh.public_keys import public_key
 from tests.system.sim.cluster.actor import Actor, listed_in, require, step
@@ -114,6 +115,17 @@ def change_security_group(actor: Actor) -> None:
     else:
         spec = VmSpec(name=vm.name, security_groups=() if vm.spec.security_groups else (name,))
         client.update_vm(spec, update_mask=["security_groups"])
+
+
+@step(0.5, "UpdateVm")
+def change_isolation(actor: Actor) -> None:
+    spec = VmSpec(
+        name=actor.vm().name,
+        isolation=actor.pick(tuple(Isolation)),
+        allow_host_loopback=actor.chance(0.5),
+        allow_duplicate_addresses=actor.chance(0.5),
+    )
+    actor.admin.update_vm(spec, update_mask=[actor.pick(sorted(isolation.FIELDS))])
 
 
 @step(0.5, "UpdateVm")
