@@ -147,6 +147,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     :param layout: the places of the devices that an existing domain does not have yet. Its machine
         type replaces that of `platform`.
     :param devices: the host's PCI and USB devices that the guest gets at its next boot.
+    :param blocks_loopback: whether NICs on ``user`` are kept from the host's loopback address, from
+        the next boot on.
     """
 
     uuid: str
@@ -187,6 +189,7 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     devices: tuple[DeviceAssignment, ...] = ()
     cpu_share: CpuShare = CpuShare()
     cpu_placement: CpuPlacement = CpuPlacement()
+    blocks_loopback: bool = False
 
     @property
     def disk_paths(self) -> tuple[str, ...]:

@@ -31,7 +31,12 @@ NEW_METHODS: frozenset[str] = frozenset(
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
-    VmSpec: frozenset({"allow_duplicate_addresses", "cpu_weight", "cpu_limit", "dedicated_cpus"}),
+    VmSpec: frozenset(
+        {
+            *("allow_duplicate_addresses", "isolation", "allow_host_loopback"),
+            *("cpu_weight", "cpu_limit", "dedicated_cpus"),
+        }
+    ),
     SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),

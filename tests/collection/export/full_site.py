@@ -85,6 +85,8 @@ WEB = {
     "allow_duplicate_addresses": True,
     "cpu_weight": 50,
     "cpu_limit": 0.5,
+    "isolation": "none",
+    "allow_host_loopback": True,
     "cpu_model": "fake",
     "hardware_revision": 0,
     "video": "none",

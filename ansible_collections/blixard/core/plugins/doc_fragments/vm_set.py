@@ -504,24 +504,43 @@ options:
         description:
           - Allow an address that another VM has in its network-config, uses as its gateway or still has
             in its guest, as for a router or a cold standby. Two interfaces can never have the same static
-            address.
+            address. Outside the tenant default, this also turns off the VM's address filter, and only
+            an administrator can set it.
         type: bool
         version_added: 0.20.0
-      disk_rate_limit: &id042
+      isolation: &id042
+        description:
+          - With standard, the guest does not reach its host's loopback address. Outside the tenant default,
+            it also does not reach other tenants on nat, and cannot use the address of another VM or a
+            gateway. Only an administrator can select none, which VMs from before version 0.20.0 have.
+            A change applies to a running guest immediately.
+          - The default for a new VM is V(standard).
+        type: str
+        choices:
+          - none
+          - standard
+        version_added: 0.20.0
+      allow_host_loopback: &id043
+        description:
+          - Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and the host's
+            guests on nat. Only an administrator can set this. A change applies to a running guest immediately.
+        type: bool
+        version_added: 0.20.0
+      disk_rate_limit: &id044
         description:
           - 'Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - In MiB per second or with a unit, such as V(100MiB). The default for a new VM is V(0).
         type: str
         version_added: 0.13.0
-      disk_iops_limit: &id043
+      disk_iops_limit: &id045
         description:
           - 'Limit for the guest''s read and write operations per second, on the root disk and all volumes
             together. 0: no limit. A change applies to a running guest immediately.'
           - The default for a new VM is V(0).
         type: int
         version_added: 0.13.0
-      network_rate_limit: &id044
+      network_rate_limit: &id046
         description:
           - 'Limit for the rate of each network interface, in each direction. Not available on network
             ''user''. 0: no limit. A change applies to a running guest immediately.'
@@ -529,12 +548,12 @@ options:
             is V(0).
         type: str
         version_added: 0.13.0
-      hostname: &id045
+      hostname: &id047
         description:
           - Host name that cloud-init gives the guest. Cannot be changed later.
           - The default for a new VM is the VM's name.
         type: str
-      user_data: &id046
+      user_data: &id048
         description:
           - cloud-init user-data, which the guest reads at the first boot. Later changes of SSH keys and
             the password reach the guest through its agent. It is stored encrypted and shown only as a
@@ -546,7 +565,7 @@ options:
           - User data may contain secrets, so it is neither logged nor returned. If cloud-init would be
             unable to parse the user data, the task prints a warning with the line number.
         type: str
-      network_config: &id047
+      network_config: &id049
         description:
           - cloud-init network-config (version 1 or 2), which replaces the image's network configuration.
             Cannot be changed later.
@@ -555,7 +574,7 @@ options:
           - A clone inherits a configuration without static addresses, updated with the clone's MAC addresses.
             An empty string removes the configuration of a VM that gets a static address in the same task.
         type: str
-      dns_servers: &id048
+      dns_servers: &id050
         description:
           - IP addresses of the DNS servers that cloud-init configures in the guest. Ignored if the VM
             has O(vms[].network_config). Only a VM with a static address can change them later. Changes
@@ -563,7 +582,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      dhcp_identifier: &id049
+      dhcp_identifier: &id051
         description:
           - 'How the guest identifies itself to a DHCP server: auto leaves that to the guest, and mac
             makes cloud-init select the MAC address. A clone, and a backup or an archive that becomes
@@ -574,7 +593,7 @@ options:
           - auto
           - mac
         version_added: 0.19.0
-      firmware: &id050
+      firmware: &id052
         description:
           - 'Firmware of the guest: bios or uefi. The image must support it. Changes take effect at the
             next start.'
@@ -583,7 +602,7 @@ options:
         choices:
           - bios
           - uefi
-      graphics: &id051
+      graphics: &id053
         description:
           - 'Remote display of the guest''s screen: none or vnc. The display is accessible only through
             the cluster. A new VM without an image gets vnc by default. Changes take effect at the next
@@ -595,7 +614,7 @@ options:
         choices:
           - none
           - vnc
-      os: &id052
+      os: &id054
         description:
           - Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 CPUs, 4
             GiB, UEFI, a display, SATA, e1000e, local time, Hyper-V features and a generation ID, and
@@ -609,7 +628,7 @@ options:
           - windows-10
           - windows-11
           - windows-server
-      disk_bus: &id053
+      disk_bus: &id055
         description:
           - 'Bus of the root disk, and default bus of the volumes: virtio, scsi (virtio-scsi) or sata.
             sata needs no driver, but its volumes can be attached only while the VM is stopped. Changes
@@ -621,7 +640,7 @@ options:
           - virtio
           - sata
           - scsi
-      nic_model: &id054
+      nic_model: &id056
         description:
           - 'Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139. Changes take
             effect at the next start.'
@@ -634,7 +653,7 @@ options:
           - e1000e
           - vmxnet3
           - rtl8139
-      clock: &id055
+      clock: &id057
         description:
           - 'Time base of the hardware clock: utc, or local for the node''s time zone. Changes take effect
             at the next start.'
@@ -644,31 +663,31 @@ options:
         choices:
           - utc
           - local
-      tpm: &id056
+      tpm: &id058
         description:
           - Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later. Changes take
             effect at the next start.
           - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
             or V(false) to give it no TPM.
         type: bool
-      secure_boot: &id057
+      secure_boot: &id059
         description:
           - Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or Debian. The
             firmware keeps separate variables, including boot entries, with and without secure boot. Changes
             take effect at the next start.
         type: bool
-      hyperv: &id058
+      hyperv: &id060
         description:
           - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
             take effect at the next start.
         type: bool
-      drivers: &id059
+      drivers: &id061
         description:
           - 'Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. The
             guest never boots from this drive, and gets the drive at its next start. Empty: no disc. A
             change applies to a running guest immediately.'
         type: str
-      generation_id: &id060
+      generation_id: &id062
         description:
           - Give the guest a VM generation ID, which changes at each snapshot revert, restore, clone and
             failover to a replica. A Windows domain controller needs it to detect a rollback. Changes
@@ -676,26 +695,26 @@ options:
           - O(vms[].os) can select another default.
         type: bool
         version_added: 0.14.0
-      smbios_uuid: &id061
+      smbios_uuid: &id063
         description:
           - System UUID that the guest sees, on which licences can depend. If empty, the guest sees the
             VM's UUID. A clone does not inherit it. Changes take effect at the next start.
         type: str
         version_added: 0.14.0
-      smbios_serial: &id062
+      smbios_serial: &id064
         description:
           - System serial number that the guest sees, in ASCII. A clone does not inherit it. Changes take
             effect at the next start.
         type: str
         version_added: 0.14.0
-      secure_boot_2023: &id063
+      secure_boot_2023: &id065
         description:
           - Add Microsoft's 2023 secure boot certificates to existing UEFI variables at the next start.
             Suspend BitLocker first, or it asks for its recovery key. New variables always get these certificates.
             Changes take effect at the next start.
         type: bool
         version_added: 0.14.0
-      boot_order: &id064
+      boot_order: &id066
         description:
           - 'Devices that the guest tries to boot from, in order: disk (the root disk), cdrom, or network
             (PXE on the first interface). An empty list selects the default. Changes take effect at the
@@ -704,7 +723,7 @@ options:
         type: list
         elements: str
         version_added: 0.14.0
-      hardware_revision: &id065
+      hardware_revision: &id067
         description:
           - Revision of the virtual hardware. Revision 1 adds multiqueue network interfaces, free page
             reporting and, with a CPU baseline of QEMU 10, one CPU socket. An upgrade of Blixard never
@@ -712,7 +731,7 @@ options:
           - The default for a new VM is the newest revision.
         type: int
         version_added: 0.16.0
-      devices: &id066
+      devices: &id068
         description:
           - Device classes. The VM gets one PCI or USB device of its host for each entry, and cannot be
             live-migrated. Changes take effect at the next start.
@@ -721,7 +740,7 @@ options:
         type: list
         elements: str
         version_added: 0.17.0
-      video: &id067
+      video: &id069
         description:
           - 'Video card of the guest: vga or none. Some guests, such as Debian 13''s cloud image, do not
             boot without a card. With none, a passed-through GPU is the only card. Changes take effect
@@ -733,7 +752,7 @@ options:
           - vga
           - none
         version_added: 0.18.0
-      cloud_init_seed: &id068
+      cloud_init_seed: &id070
         description:
           - 'When the guest gets a cloud-init seed: always, or auto for only with user-data, a network-config,
             DNS servers or a static address. An import selects auto, because a new seed makes cloud-init
@@ -745,7 +764,7 @@ options:
           - always
           - auto
         version_added: 0.18.0
-      quiesce_replicas: &id069
+      quiesce_replicas: &id071
         description:
           - 'Whether the guest agent freezes the file systems each time a replica is updated: auto (if
             the agent responds) or never (replicas are crash-consistent).'
@@ -756,7 +775,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      quiesce_backups: &id070
+      quiesce_backups: &id072
         description:
           - 'Whether the guest agent freezes the file systems for a backup: auto (if the agent responds)
             or never (backups are crash-consistent).'
@@ -766,7 +785,7 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      ha: &id071
+      ha: &id073
         description:
           - 'High availability: none, or restart to restart the VM on another node when its host fails
             or loses the VM''s storage. restart needs a replica or a shared pool, three voters and fencing.
@@ -780,7 +799,7 @@ options:
           - none
           - restart
         version_added: 0.12.0
-      max_loss: &id072
+      max_loss: &id074
         description:
           - Largest replication lag at which the VM fails over automatically. An older replica starts
             only on request.
@@ -789,7 +808,7 @@ options:
           - V(0) selects the default. M(blixard.core.blixard_vm_recover) starts an older replica.
         type: str
         version_added: 0.12.0
-      on_crash: &id073
+      on_crash: &id075
         description:
           - 'What happens when the guest crashes: stop, or restart on the same node with a growing delay.
             Turning high availability on selects restart, unless this setting is given too.'
@@ -800,7 +819,7 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      autostart: &id074
+      autostart: &id076
         description:
           - 'Whether the VM starts after its host boots: previous (if it was running before), always or
             never.'
@@ -810,13 +829,13 @@ options:
           - previous
           - always
           - never
-      autostart_order: &id075
+      autostart_order: &id077
         description:
           - Start order after a host boot or a failover. The VM waits for the VMs with a lower number
             in its own tenant and in the default tenant.
           - The default for a new VM is V(0).
         type: int
-      autostart_delay: &id076
+      autostart_delay: &id078
         description:
           - Delay after a host boot or a failover between the start of this VM and the start of VMs with
             a higher O(vms[].autostart_order).
@@ -886,39 +905,41 @@ options:
       pool: *id039
       security_groups: *id040
       allow_duplicate_addresses: *id041
-      disk_rate_limit: *id042
-      disk_iops_limit: *id043
-      network_rate_limit: *id044
-      hostname: *id045
-      user_data: *id046
-      network_config: *id047
-      dns_servers: *id048
-      dhcp_identifier: *id049
-      firmware: *id050
-      graphics: *id051
-      os: *id052
-      disk_bus: *id053
-      nic_model: *id054
-      clock: *id055
-      tpm: *id056
-      secure_boot: *id057
-      hyperv: *id058
-      drivers: *id059
-      generation_id: *id060
-      smbios_uuid: *id061
-      smbios_serial: *id062
-      secure_boot_2023: *id063
-      boot_order: *id064
-      hardware_revision: *id065
-      devices: *id066
-      video: *id067
-      cloud_init_seed: *id068
-      quiesce_replicas: *id069
-      quiesce_backups: *id070
-      ha: *id071
-      max_loss: *id072
-      on_crash: *id073
-      autostart: *id074
-      autostart_order: *id075
-      autostart_delay: *id076
+      isolation: *id042
+      allow_host_loopback: *id043
+      disk_rate_limit: *id044
+      disk_iops_limit: *id045
+      network_rate_limit: *id046
+      hostname: *id047
+      user_data: *id048
+      network_config: *id049
+      dns_servers: *id050
+      dhcp_identifier: *id051
+      firmware: *id052
+      graphics: *id053
+      os: *id054
+      disk_bus: *id055
+      nic_model: *id056
+      clock: *id057
+      tpm: *id058
+      secure_boot: *id059
+      hyperv: *id060
+      drivers: *id061
+      generation_id: *id062
+      smbios_uuid: *id063
+      smbios_serial: *id064
+      secure_boot_2023: *id065
+      boot_order: *id066
+      hardware_revision: *id067
+      devices: *id068
+      video: *id069
+      cloud_init_seed: *id070
+      quiesce_replicas: *id071
+      quiesce_backups: *id072
+      ha: *id073
+      max_loss: *id074
+      on_crash: *id075
+      autostart: *id076
+      autostart_order: *id077
+      autostart_delay: *id078
 """

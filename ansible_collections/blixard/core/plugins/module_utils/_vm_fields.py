@@ -64,6 +64,8 @@ SPEC_FIELDS = {
     'cpu_weight': 'cpu_weight',
     'cpu_limit': 'cpu_limit',
     'dedicated_cpus': 'dedicated_cpus',
+    'isolation': 'isolation',
+    'allow_host_loopback': 'allow_host_loopback',
 }
 """Option of blixard_vm -> field of VmSpec."""
 
