@@ -18,8 +18,7 @@ from blixard.cli.base.values import (
     size_mib,
     text_file,
 )
-from blixard.model.ha import HaMode
-from blixard.model.hardware import DiskBus, GuestOs, NicModel
+from blixard.model.hardware import DiskBus, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.syntax.parse import name_list
 from blixard.model.syntax.sizes import format_mib
@@ -264,11 +263,8 @@ def spec_from_options(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
 def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, ...]:
     """Return the fields in `mask` that the user explicitly set to their default value.
 
-    The daemon cannot tell such a field from an omitted one, so it would replace the value with the
-    preset for the guest OS or for high availability. To prevent that, the request that creates the
-    VM lists these fields.
+    The daemon cannot tell such a field from an omitted one, so it would replace the value with a
+    preset, or with the default for new VMs or of the tenant's quota. To prevent that, the request
+    that creates the VM lists these fields.
     """
-    has_preset = spec.os is not GuestOs.OTHER or spec.secure_boot or spec.ha is HaMode.RESTART
-    if spec.image and not has_preset:
-        return ()
     return tuple(name for name in mask if getattr(spec, name) == BY_NAME[name].empty)

@@ -51,8 +51,9 @@ class VmCalls(Calls):
 
         If `power` is None, the daemon decides whether the VM starts. `on_node` places the VM on
         that node, which fetches the image if needed. That node becomes the VM's home node, to which
-        `return_vms` migrates the VM back. The daemon fills empty fields of `spec` with presets for
-        the guest OS (`spec.os`) and for `spec.ha`, except for the fields that `given` names.
+        `return_vms` migrates the VM back. The daemon fills empty fields of `spec` with defaults,
+        and with presets for the guest OS (`spec.os`) and for `spec.ha`, except for the fields that
+        `given` names. `Isolation.NONE` is an empty value.
 
         :param allow_unprotected: turn high availability on even if the VM cannot fail over.
         """
