@@ -20,7 +20,16 @@ from blixard.model.errors import BlixardError, invalid
 from blixard.model.formats.boot_state import BootState
 from blixard.model.hardware import DiskBus, NicModel
 from blixard.model.syntax import validate
-from blixard.model.vm import Autostart, CloudInitSeed, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
+from blixard.model.vm import (
+    Autostart,
+    CloudInitSeed,
+    DiskSpec,
+    Firmware,
+    Graphics,
+    Isolation,
+    NicSpec,
+    VmSpec,
+)
 from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB
 
@@ -33,6 +42,7 @@ EXPLICIT_FIELDS = frozenset(
         "firmware",
         "graphics",
         "generation_id",
+        "isolation",
         *hardware.FIELDS,
     }
 )
@@ -107,6 +117,7 @@ def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
         generation_id=_needs_generation_id(machine),
         smbios_uuid=machine.smbios_uuid,
         smbios_serial=_serial(machine),
+        isolation=Isolation.STANDARD,
     )
 
 

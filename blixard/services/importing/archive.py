@@ -83,7 +83,7 @@ async def _import_archive(
     spec, _, warnings = choose_pools(state, spec, tenant=tenant, nodes=nodes)
     starts = request.power is Power.RUNNING
     spec, group_warnings = omit_missing_groups(state, spec, tenant, starts=starts)
-    spec = replace(spec, isolation=Isolation.STANDARD)
+    spec = replace(spec, isolation=Isolation.STANDARD)  # An archive of 0.19.0 has none.
     if not ctx.authorizer.may_exempt(ctx.node_ctx, ctx.call):
         spec, isolation_warnings = without_exemptions(state, spec, tenant)
         warnings += isolation_warnings

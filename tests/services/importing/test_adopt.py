@@ -82,6 +82,15 @@ async def test_given_fields_override_those_of_the_domain(
     assert node.vm("web2").image == node.vm("web1").image
 
 
+async def test_an_adopted_vm_is_isolated_unless_the_request_says_otherwise(
+    node: InProcessNode, foreign: Path
+) -> None:
+    await adopt(node)
+    request = r.AdoptVmRequest(domain="legacy", spec=VmSpec(name="old"), update_mask=("isolation",))
+    assert [item async for item in node.stream(ADOPT, request)]
+    assert [node.vm(name).spec.isolation for name in ("web1", "old")] == ["standard", "none"]
+
+
 async def test_refused_adoption_changes_nothing(node: InProcessNode, foreign: Path) -> None:
     await node.apply("taken", image="tiny")
     await node.wait("taken", W.DEFINED)
