@@ -16,6 +16,7 @@ from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import hardware, identity, labels, nics, static_addresses
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
+from blixard.state.access import vm_limits
 from blixard.state.activities import vm_activities
 from blixard.state.activities.messages import describe_migration
 from blixard.state.cluster import ClusterState
@@ -49,12 +50,14 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     hardware.check_clone(source, desired.given)
     # The user-data of a source that has never started has not run on its disks yet.
     inherits = "user_data" not in desired.given and not source.power_generation
+    tenant = desired.tenant or source.owner
+    spec = replace(_inherit_spec(source, desired), disks=disks)
     complete_request = replace(
         desired,
-        spec=replace(_inherit_spec(source, desired), disks=disks),
+        spec=vm_limits.within_maximums(state, tenant, spec, desired.given),
         given=frozenset(field.name for field in FIELDS),
         user_data=source.user_data_fingerprint if inherits else desired.user_data,
-        tenant=desired.tenant or source.owner,
+        tenant=tenant,
         layout=source.layout or None,
     )
     draft = new_vm.draft_record(state, complete_request)

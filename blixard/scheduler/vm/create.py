@@ -252,9 +252,9 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
 
 
 def _within_quota(state: ClusterState, desired: DesiredVm, spec: VmSpec) -> VmSpec:
-    """Apply the tenant's quota. A copy keeps its source's settings as far as the quota allows."""
+    """Apply the tenant's quota. A saved spec keeps its settings as far as the quota allows."""
     tenant = desired.tenant or DEFAULT
-    if desired.clone_of or desired.has_saved_spec:
+    if desired.has_saved_spec:
         return vm_limits.within_maximums(state, tenant, spec)
     return vm_limits.with_defaults(state, tenant, spec, desired.given)
 

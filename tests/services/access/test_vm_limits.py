@@ -79,6 +79,8 @@ async def test_an_existing_vm_keeps_its_settings_but_its_copies_do_not(node: InP
     await limit_all(node)
     await node.apply(disk_limit_iops=8000, description="still too fast", **ACME)
     await expect_error(node.apply(disk_limit_iops=8001, **ACME))
+    error = await expect_error(node.apply("clone", clone_of="web1", cpu_limit=2.0, **ACME))
+    assert error.field == "spec.cpu_limit"
     await node.apply("clone", clone_of="web1", **ACME)
     await restore(node, new_name="restored")
     assert settings(node) == (900, 0, 0, 8000, 0)
