@@ -104,7 +104,8 @@ class AutostartLoop:
         await self._wait_for_quorum()
         if self._ports.state().device_classes:
             await report_devices(self._ports)  # A boot can change the addresses of devices.
-            await report_cpu_topology(self._ports)
+        if self._ports.node in self._ports.state().core_users_by_node:
+            await report_cpu_topology(self._ports)  # A boot can change the numbers of CPUs.
         stored = await in_thread(self._load_record)
         boot = current_boot_record(self._ports.state(), stored, self._boot_id, self._vms().values())
         if boot.due and boot != stored:
