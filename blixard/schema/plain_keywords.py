@@ -28,7 +28,7 @@ def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
             narrowed[inner] = with_keywords(narrowed[inner], remaining.pop(inner))
     if narrowed.get("type") == "string":
         remaining = _string_keywords(remaining)
-    elif narrowed.get("type") == "integer" and "anyOf" in remaining:
+    elif narrowed.get("type") in {"integer", "number"} and "anyOf" in remaining:
         remaining = _number_keywords(remaining)
     elif "not" in remaining:  # excludes an enum value that is valid in other fields
         remaining = _with_note(remaining, f"Not `{remaining.pop('not')['const']}`.")
