@@ -32,7 +32,7 @@ def unisolated_vms(facts: Facts) -> Iterator[Problem]:
             severity=Severity.INFO if tenant == DEFAULT else Severity.WARNING,
             summary=f"VMs of tenant {tenant} are not isolated: {join_names(vms)}",
             detail=detail,
-            remedy="give each VM the exemptions that it needs, and isolate it, as in "
+            remedy="isolate each VM, once it has the exemptions that it needs, as in "
             + advise(f"vm update {min(vms)} --isolation standard"),
             tenant=tenant,
         )

@@ -51,6 +51,7 @@ LIST_METHODS = {
     "pool": BY_KEY["PoolService/ListPools"],
     "image": BY_KEY["VmImageService/ListVmImages"],
     "vm": BY_KEY["VmService/ListVms"],
+    "tenant": BY_KEY["VmService/ListVms"],  # such a problem names the tenant's VMs
     "volume": BY_KEY["VolumeService/ListVolumes"],
     "old-disk": BY_KEY["NodeService/ListOldDisks"],
     "trash": BY_KEY["NodeService/ListNodes"],

@@ -170,6 +170,10 @@ def misplace_guest(world: World) -> None:
     observe("n2", misplaced_domains=uuids, misplaced_guests=uuids)(world)
 
 
+def on_user_network(world: World) -> None:
+    world.change_vm(spec=replace(world.vm().spec, nics=(NicSpec("user"),)))
+
+
 def duplicate_mac(world: World) -> None:
     world.change_vm(spec=replace(world.vm().spec, nics=(NicSpec(mac="52:54:00:00:00:01"),)))
     state = vm_table.put(world.state, replace(world.vm(), uuid="twin", name="twin"))
@@ -427,6 +431,7 @@ CASES: list[tuple[str, str, str, list[Step]]] = [
     ("guest_on_wrong_node", "vm/web", "vm start web", [on_pool, misplace_guest]),
     ("guest_on_wrong_node", "vm/web", "may be the newest", [misplace_guest]),
     ("duplicate_address", "vm/web", "either VM", [duplicate_mac]),
+    ("vms_not_isolated", "tenant/default", "vm update web --isolation standard", [on_user_network]),
     ("orphaned_disks", "pool/nas", "unused list --pool nas",
      [on_pool, observe("n2", orphaned_disks=("nas/1a",))]),
     ("deletion_refused", "trash/1a", "unused delete 1a --node n2 --to-trash",

@@ -20,6 +20,8 @@ function linkOf({ kind, subject, node }, hasHostPage) {
   switch (type) {
     case "vm":
       return href("vms", name);
+    case "tenant":
+      return href("vms");
     case "operation":
       return href("operations", name);
     case "image":
