@@ -76,9 +76,8 @@ def example(row: Field) -> object:
 def test_examples_are_valid(row: Field) -> None:
     spec = VmSpec(**{"name": "web1", row.name: example(row)})  # type: ignore[arg-type]
     validate.vm_spec(spec, frozenset({row.name}))
-    assert getattr(spec, row.name) != getattr(VmSpec(), row.name), (
-        "an example must differ from the default"
-    )
+    default = row.empty if row.default is None else row.default
+    assert getattr(spec, row.name) != default, "an example must differ from the default"
 
 
 @pytest.mark.parametrize("row", FIELDS, ids=lambda row: row.name)

@@ -85,7 +85,7 @@ def test_a_guest_cannot_send_from_the_gateway_of_its_host(site: Site) -> None:
         site.host,
         "address add 10.20.0.200/24 dev br0",
         "route replace default via 10.20.0.254",
-        "-6 route replace default via fe80::1 dev br0",
+        "route replace ::/0 via fe80::1 dev br0",
     )
     site.apply(policy(FILTERED._replace(held=("10.20.0.254",))))
     assert passes(site, arp("10.20.0.1"), True)
@@ -115,7 +115,7 @@ def test_tenants_on_nat_reach_only_their_own_guests_and_the_host(site: Site) -> 
     ip(site.other, f"neighbour replace 10.20.0.10 lladdr {VM_MAC} dev eth0")
     check_both_ways(arrives=False)
 
-    with site.host.entered(), open("/proc/sys/net/ipv4/ip_forward", "w") as setting:  # noqa: PTH123
+    with site.host.entered(), open("/proc/sys/net/ipv4/ip_forward", "w") as setting:
         setting.write("1")
     ip(site.vm, f"route add 10.20.0.11 via {gateway} src 10.20.0.10")
     ip(site.other, f"route add 10.20.0.10 via {gateway} src 10.20.0.11")
@@ -158,7 +158,7 @@ def test_a_confined_qemu_reaches_neither_the_loopback_address_nor_nat(site: Site
     site.policy = Policy(blocks_loopback=True)
     with site.host.entered():
         site.enforcer.prepare({VM_MAC}, has_user_nic=True)
-    for address in ("127.0.0.1", "127.0.0.53", "0.0.0.0", "::1", site.vm.address):  # noqa: S104
+    for address in ("127.0.0.1", "127.0.0.53", "0.0.0.0", "::1", site.vm.address):
         assert not connects(address, 8000), address
     assert connects("127.0.0.53", 53) and connects("10.20.0.200", 8000)
 

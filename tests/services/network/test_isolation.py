@@ -21,6 +21,7 @@ from tests.services.network.test_networks import put as put_network
 from tests.services.network.test_networks import refused
 from tests.services.network.test_security_groups import NAT, SET
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.vm.backups import back_up, init, restore
 
 RED: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("red",)}
 BLUE: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("blue",)}
@@ -34,12 +35,12 @@ EXEMPTIONS = {
 @pytest.fixture
 async def site(empty: InProcessNode) -> InProcessNode:
     await empty.upload(b"shared image" * 100, tenant="shared")
-    await put_network(empty, "lan", bridge="br0")
+    await put_network(empty, "office", bridge="br0")
     return empty
 
 
 def static(address: str, *gateways: str) -> tuple[NicSpec, ...]:
-    return (NicSpec("lan", static_addresses=(f"{address}/24",), gateways=gateways),)
+    return (NicSpec("office", static_addresses=(f"{address}/24",), gateways=gateways),)
 
 
 @pytest.mark.parametrize("field", EXEMPTIONS)
@@ -62,6 +63,23 @@ async def test_only_an_administrator_exempts_a_vm(site: InProcessNode, field: st
     assert getattr(site.vm("copy").spec, field) == getattr(isolated, field)
     spec, (warning,) = without_exemptions(site.state, exempted, "red")
     assert spec == isolated and field in warning
+
+
+async def test_an_existing_vm_stays_unisolated_until_it_is_replaced(site: InProcessNode) -> None:
+    async def restored(name: str, **options: Any) -> Isolation:
+        await restore(site, **options)
+        return site.vm(name).spec.isolation
+
+    await site.apply(image="tiny", tenant="red", update_mask=("image", "isolation"))
+    await site.wait("web1", WaitCondition.DEFINED)
+    await init(site)
+    await back_up(site)
+    assert await restored("web1", replace=True, **RED) is Isolation.NONE
+    assert await restored("copy", new_name="copy") is Isolation.STANDARD
+    for caller, expected in (({}, Isolation.NONE), (RED, Isolation.STANDARD)):
+        await site.apply(state=DesiredState.ABSENT)
+        await site.wait("web1", WaitCondition.ABSENT)
+        assert await restored("web1", **caller) is expected
 
 
 async def test_a_transfer_does_not_bring_an_exemption_to_a_tenant(site: InProcessNode) -> None:
@@ -97,8 +115,8 @@ async def test_settings_that_the_filter_cannot_serve_are_refused(site: InProcess
     mac = site.vm("db").spec.nics[0].mac
     for nics, code, field, text in (
         ((NicSpec("routers"),), Code.FAILED_PRECONDITION, "[0].network", "trunk"),
-        ((NicSpec("lan", mac),), Code.ALREADY_EXISTS, "[0].mac", "taken"),
-        ((NicSpec("lan", f"02{mac[2:]}"),), Code.FAILED_PRECONDITION, "[0].mac", "first byte"),
+        ((NicSpec("office", mac),), Code.ALREADY_EXISTS, "[0].mac", "taken"),
+        ((NicSpec("office", f"02{mac[2:]}"),), Code.FAILED_PRECONDITION, "[0].mac", "first byte"),
         ((NicSpec("shared", host_mac("10.20.0.0/24")),), Code.ALREADY_EXISTS, "[0].mac", "gateway"),
         (static("192.0.2.1"), Code.ALREADY_EXISTS, "", "is the gateway of another VM"),
         (static("192.0.2.6", "192.0.2.5"), Code.ALREADY_EXISTS, "", "may not be a gateway"),
@@ -120,7 +138,7 @@ async def test_the_policy_follows_the_tenants_and_their_addresses(site: InProces
     await site.apply(image="tiny", nics=(*static("192.0.2.6"), *NAT), **RED)
     lan, nat = (policy().nics[nic.mac] for nic in site.vm("web1").spec.nics)
     assert (lan.held, lan.has_address_filter, nat.separated_tenant) == (("192.0.2.6",), True, "red")
-    assert policy().taken == {"lan": ("192.0.2.1", "192.0.2.5", "192.0.2.6")}
+    assert policy().taken == {"office": ("192.0.2.1", "192.0.2.5", "192.0.2.6")}
     assert policy().nat_tenants == {site.vm("own").spec.nics[1].mac: "default", nat.mac: "red"}
 
     await site.apply(allow_duplicate_addresses=True)
@@ -131,11 +149,11 @@ async def test_the_policy_follows_the_tenants_and_their_addresses(site: InProces
 
 
 async def test_a_reported_address_belongs_to_its_first_holder(site: InProcessNode) -> None:
-    await site.apply(image="tiny", nics=(NicSpec("lan"), NicSpec()))
+    await site.apply(image="tiny", nics=(NicSpec("office"), NicSpec()))
     vm, ip = site.vm("web1"), "192.0.2.5"
     report = replace(vm.report, addresses=("10.0.2.15", ip, "172.17.0.1"))
     (first,) = claims_of(replace(vm, report=report))
-    assert first == Claim("lan", ip, Basis.REPORT, vm.uuid)
+    assert first == Claim("office", ip, Basis.REPORT, vm.uuid)
     second = first._replace(uuid="second")
     assert holders((first, second), holders((first,), {})) == {ip: {vm.uuid}}
     assert holders((first, second), {}) == {ip: {vm.uuid, "second"}}

@@ -15,7 +15,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import ReportLiveChange
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
-from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmState
+from blixard.model.vm import DesiredState, DiskSpec, Isolation, NicSpec, VmState
 from blixard.model.vm import WaitCondition as W
 from blixard.model.vm_fields import FIELDS
 from blixard.services.views import pending_changes
@@ -35,6 +35,10 @@ VALUES: dict[str, Any] = {
     "disk_limit_mib_per_second": 10,
     "disk_limit_iops": 100,
     "network_limit_mbit_per_second": 10,
+    "cpu_weight": 200,
+    "cpu_limit": 0.5,
+    "isolation": Isolation.NONE,
+    "allow_host_loopback": True,
 }
 
 
@@ -77,7 +81,7 @@ async def assert_unmet(node: InProcessNode, condition: W, text: str) -> None:
 
 @pytest.mark.parametrize("field", ["disk_mib", *(f.name for f in FIELDS if f.redefines)])
 async def test_a_request_fails_until_the_cause_is_removed(node: InProcessNode, field: str) -> None:
-    change = {field: VALUES[field]}
+    change = {field: VALUES[field], "update_mask": (field,)}
     fail(node, "update", "grow_disk")
     for _ in range(2):
         assert (await node.apply(**change)).changed
