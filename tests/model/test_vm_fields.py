@@ -28,6 +28,7 @@ from blixard.model.vm_fields import (
 TYPES = {
     str: FieldType.STRING,
     int: FieldType.INTEGER,
+    float: FieldType.NUMBER,
     dict[str, str]: FieldType.STRING_MAP,
     tuple[NicSpec, ...]: FieldType.NIC_LIST,
     tuple[str, ...]: FieldType.NAME_LIST,
@@ -75,16 +76,16 @@ def example(row: Field) -> object:
 def test_examples_are_valid(row: Field) -> None:
     spec = VmSpec(**{"name": "web1", row.name: example(row)})  # type: ignore[arg-type]
     validate.vm_spec(spec, frozenset({row.name}))
-    assert getattr(spec, row.name) != getattr(VmSpec(), row.name), (
-        "an example must differ from the default"
-    )
+    default = row.empty if row.default is None else row.default
+    assert getattr(spec, row.name) != default, "an example must differ from the default"
 
 
 @pytest.mark.parametrize("row", FIELDS, ids=lambda row: row.name)
 def test_rows_are_complete(row: Field) -> None:
     assert row.help.endswith(".")
     assert row.minimum <= row.maximum
-    is_amount = row.type is FieldType.INTEGER and row.name not in {
+    is_amount = row.type in {FieldType.INTEGER, FieldType.NUMBER} and row.name not in {
+        "cpu_weight",
         "autostart_order",
         "hardware_revision",
         "devices",

@@ -20,6 +20,7 @@ from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.activities import node_activities
 from blixard.state.activities.kinds import NodeAction
 from blixard.state.cluster import ClusterState
+from blixard.state.cpus import requirements as cpus
 from blixard.state.devices import requirements as devices
 from blixard.state.ha.host_failures import unstable_reason
 from blixard.state.liveness import unreachable_reason
@@ -149,6 +150,8 @@ def placement_objections(
         yield Objection(f"{why}, and gets no VMs with high availability: {remedy}", "on_node")
     if why := devices.node_blocker(state, vm, node):
         yield Objection(why, devices.FIELD)
+    if why := cpus.shortage(state, vm, node):
+        yield Objection(why, cpus.FIELD)
     if why := capacity.capacity_blocker(state, node, vm):
         yield Objection(why, CAPACITY_FIELD, is_hard=state.placement_rules.enforced)
 

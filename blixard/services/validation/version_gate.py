@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.offsite import SetOffsiteCopyRequest
-from blixard.model.requests.policies import SetPolicyRequest
+from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
 from blixard.model.schedule import Retention
 from blixard.model.sparse_json import given_fields
 from blixard.model.vm import VmSpec
@@ -31,7 +31,13 @@ NEW_METHODS: frozenset[str] = frozenset(
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
-    VmSpec: frozenset({"allow_duplicate_addresses"}),
+    VmSpec: frozenset(
+        {
+            *("allow_duplicate_addresses", "isolation", "allow_host_loopback"),
+            *("cpu_weight", "cpu_limit", "dedicated_cpus"),
+        }
+    ),
+    SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),

@@ -83,6 +83,10 @@ WEB = {
     "cloud_init_seed": "auto",
     "dhcp_identifier": "mac",
     "allow_duplicate_addresses": True,
+    "cpu_weight": 50,
+    "cpu_limit": 0.5,
+    "isolation": "none",
+    "allow_host_loopback": True,
     "cpu_model": "fake",
     "hardware_revision": 0,
     "video": "none",
@@ -150,7 +154,10 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         "keep": {"last": 1, "daily": 2, "weekly": 3, "monthly": 4, "yearly": 5},
     }
     limits = {"vms": 1, "vcpus": 1, "memory": "1.5GiB", "disk": 1025, "images": 5, "backups": 6}
-    limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3}
+    limits |= {"image_size": "1GiB", "saved_memory": "2GiB", "devices": 3, "dedicated_cpus": 2}
+    per_vm = {"cpu_weight": 200, "cpu_limit": 1.5, "disk_rate_limit": 100}
+    per_vm |= {"disk_iops_limit": 2000, "network_rate_limit": 50}
+    limits |= {f"{bound}_{name}": per_vm[name] for name in per_vm for bound in ("default", "max")}
     paused, directory = {"paused": True}, {"plain_directory": True}
     installed = {"name": "installed", "disk": 1, "memory": 64, "nics": [], "graphics": "none"}
     static = {"network": "lan", "static_addresses": ["192.0.2.9/24"], "gateways": ["192.0.2.1"]}
@@ -179,7 +186,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         ("image", {"name": "disc", "path": str(root / "disc"), "tenant": "shared"}),
         ("vm", {"name": "web-1", **WEB, **SHOP}),
         ("vm", {"name": "windows", **WINDOWS, **SHOP}),
-        ("vm", {**installed, "cdrom": "disc:1", "devices": ["key"]}),
+        ("vm", {**installed, "cdrom": "disc:1", "devices": ["key"], "dedicated_cpus": True}),
         ("vm", {"name": "installed", "cdrom": ""}),
         ("vm", {"name": "server", "image": WEB["image"], "memory": 64, "nics": [static], **SHOP}),
         ("vm_import", {"name": "imported", "path": str(root / "old.ova")}),
