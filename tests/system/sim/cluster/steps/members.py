@@ -26,7 +26,7 @@ def replace_host(actor: Actor) -> None:
     world = actor.world
     with victim(actor, "is lost", is_only_fault=True) as host, listed_in(world.exclusive, actor):
         host.cut_power()
-        world.outdated[:] = [name for name in world.outdated if name != host.name]
+        _install_current_version(actor, host)
         actor.keep_fault(5, 25)
         eventually(world, "a node cannot be removed", partial(_remove, actor, host))
         if _is_member(actor, host):
@@ -50,6 +50,7 @@ def lose_raft_log(actor: Actor) -> None:
     ):
         host.kill()
         shutil.rmtree(host.data_dir / "raft")
+        _install_current_version(actor, host)
         actor.keep_fault(1, 1, 25, 65)
         eventually(world, "a host cannot replace its member", partial(_rejoin, actor, host))
         threads.run(host.start())
@@ -70,11 +71,17 @@ def lose_system_disk(actor: Actor) -> None:
         world.data.losses.reinstalled.add(host.name)
         _discard_trash(host)
         shutil.rmtree(host.data_dir)
+        _install_current_version(actor, host)
         actor.keep_fault(1, 25, 65)
         # The entry is chosen now, because the host itself could be chosen once it serves again.
         actor.did(f"joins through {actor.entry.name}")
         join_again(actor, host, replaces=True)
         eventually(world, "a replacement never ends", partial(_replacing, actor, host))
+
+
+def _install_current_version(actor: Actor, host: SimulatedHost) -> None:
+    """A simulated join always announces the current feature level."""
+    actor.world.outdated[:] = [name for name in actor.world.outdated if name != host.name]
 
 
 def _idle_hosts(actor: Actor) -> list[str]:
