@@ -12,7 +12,7 @@ from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile
 from blixard.model.errors import BlixardError, Code
 from blixard.model.formats.boot_state import BootState, tpm_in, variables_in
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
-from blixard.model.vm import CloudInitSeed, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
+from blixard.model.vm import CloudInitSeed, DiskSpec, Firmware, Graphics, Isolation, NicSpec, VmSpec
 from tests.support.vm.foreign_vms import DOMAIN, OVF, PROXMOX, TPM_STATE, VARIABLES
 
 XML = DOMAIN.format(name="books", directory="/srv/vm")
@@ -32,6 +32,7 @@ def test_proxmox_configuration_is_parsed() -> None:
     machine = read(PROXMOX.encode())
     assert spec_of(machine) == VmSpec(
         cloud_init_seed=CloudInitSeed.AUTO,
+        isolation=Isolation.STANDARD,
         name="books-pve",
         description="Buchführung: ask Kim",
         vcpus=2,
@@ -79,6 +80,7 @@ def test_vmware_ovf_is_parsed() -> None:
     machine = read(OVF.encode())
     assert spec_of(machine) == VmSpec(
         cloud_init_seed=CloudInitSeed.AUTO,
+        isolation=Isolation.STANDARD,
         name="cafe-shop-prod",
         vcpus=2,
         memory_mib=256,

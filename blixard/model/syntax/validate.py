@@ -203,7 +203,8 @@ def _check_ip_addresses(values: tuple[str, ...], field: str, limit: int) -> None
 
 def _check_integer(row: Field, value: int, field: str) -> None:
     unit = f" {row.unit}" if row.unit else ""
-    if value < row.minimum:
+    is_unset = value == 0 and row.default is None  # A stored spec has 0 for such a field.
+    if value < row.minimum and not is_unset:
         raise invalid(field, f"{value} is too small: at least {row.minimum}{unit}")
     if value > row.maximum:
         raise invalid(field, f"{value} is too large: at most {row.maximum}{unit}")

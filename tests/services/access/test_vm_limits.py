@@ -69,6 +69,8 @@ async def test_any_quota_keeps_a_tenant_at_the_normal_weight(node: InProcessNode
     error = await expect_error(node.apply(cpu_weight=101, **NEW_VM))
     assert error.message == "quota max_cpu_weight of tenant acme is 100: 101 was requested"
     await node.apply(image="tiny", cpu_weight=101)
+    await node.apply(update_mask=("cpu_weight",))
+    assert node.vm("web1").spec.cpu_weight == 0
 
 
 async def test_an_existing_vm_keeps_its_settings_but_its_copies_do_not(node: InProcessNode) -> None:
