@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Mapping, Sequence
-from typing import Callable, NamedTuple
+from collections.abc import Mapping
+from typing import Callable, NamedTuple, Sequence
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Json, Options
@@ -33,7 +33,7 @@ class Output(NamedTuple):
     stderr: str
 
 
-Run = Callable[["Sequence[str]", str], Output]
+Run = Callable[[Sequence[str], str], Output]
 """Runs a command on the host, with a text as its standard input."""
 
 
