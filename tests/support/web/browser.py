@@ -148,13 +148,18 @@ class Visit:
         tests with real guests cause. The page is then loaded again.
         """
         known = len(self.problems)
+
+        def is_aborted() -> bool:
+            return any(_NETWORK_CHANGED in problem for problem in self.problems[known:])
+
         page = self.open(route, token=token)
-        wait_loaded(page)
-        while any(_NETWORK_CHANGED in problem for problem in self.problems[known:]):
+        while True:
+            if not is_aborted():  # without its first script, the page never gets a heading
+                wait_loaded(page)
+            if not is_aborted():
+                return page
             del self.problems[known:]
             page.reload()
-            wait_loaded(page)
-        return page
 
     def allow(self, pattern: str) -> None:
         """Accept problems that match a regular expression, such as ``status of 401``."""
