@@ -6,9 +6,12 @@ https://docs.cloud-init.io/en/latest/reference/modules.html
 
 from __future__ import annotations
 
+import base64
+import binascii
 import hashlib
 import re
 from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import yaml
@@ -58,6 +61,14 @@ def supplied_key(user: str, line: str) -> SuppliedKey | None:
     if match is None:
         return None
     return SuppliedKey(user, _digest(match[1]), _digest(" ".join(line.split())))
+
+
+def key_and_comment(line: str) -> tuple[bytes, str] | None:
+    """Return the key and the comment of a line in `UserDataLogins.keys`; None for a cut-off key."""
+    if match := _KEY.search(line):
+        with suppress(binascii.Error):
+            return base64.b64decode(match[1]), line[match.end() :].strip()
+    return None
 
 
 def _digest(text: str) -> str:

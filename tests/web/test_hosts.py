@@ -158,6 +158,7 @@ def test_vms_of_the_lost_serving_node_are_failed_over_from_another_node(
     left = cluster.client.vm("replicated").node
     press(lost, "Return replicated to its old disk")
     expect(change(lost, "old-disk.return")).to_contain_text("The guest boots on n3")
+    expect(lost.locator("[data-equivalent=ansible]")).to_contain_text("Return to the old disk of")
     confirm(change(lost, "old-disk.return"))
     wait_until(lambda: [disk.node for disk in cluster.client.old_disks()] == [left])
     expect(row(lost, "Old disks", "replicated")).to_have_count(1)

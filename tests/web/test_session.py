@@ -8,7 +8,7 @@ from playwright.sync_api import Page, expect
 from blixard.model.cluster import Role
 from tests.support.web.browser import TOKEN_KEY
 from tests.support.web.cluster import WebCluster
-from tests.support.web.dialogs import choose
+from tests.support.web.dialogs import choose, row
 from tests.web.conftest import Ui
 
 pytestmark = pytest.mark.slow
@@ -56,6 +56,26 @@ def test_tabs_share_a_session_from_sign_in_to_sign_out(ui: Ui, cluster: WebClust
     # A tab that was on another site has missed the sign-out, and still has the session's token.
     returning = visit.open("/vms", token=str(session))
     expect(returning.get_by_label("API token")).to_be_visible()
+
+
+def test_going_back_after_a_sign_out_finds_no_session(ui: Ui, cluster: WebCluster) -> None:
+    visit = ui.visit()
+    visit.allow("status of 401")
+    first = visit.open("/operations")
+    paste_token(first, cluster.client.create_token("pasted", Role.VIEWER))
+    expect(first.locator("h1")).to_have_text("Operations")
+    second = visit.open("/operations")
+    expect(second.locator("h1")).to_have_text("Operations")
+    second.goto("about:blank")
+    sessions = row(ui.open("/access/sessions"), "Browser sessions", "pasted")
+    expect(sessions).to_have_count(1)
+
+    choose(first, "Account: pasted", "Sign out")
+    expect(sessions).to_have_count(0)
+    second.go_back()
+    expect(second.get_by_label("API token")).to_be_visible()
+    first.reload()
+    expect(first.get_by_label("API token")).to_be_visible()
 
 
 def test_sign_out_keeps_its_notice_when_the_wait_for_other_tabs_ends(

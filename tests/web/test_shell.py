@@ -117,6 +117,11 @@ def test_the_navigation_is_a_drawer_on_a_phone(page: Page) -> None:
             r"m.diffLines('a\nb\nc\n', 'a\nx\nc\nd').map((line) => line.kind[0] + line.text)",
             ["sa", "rb", "ax", "sc", "ad"],
         ),
+        (
+            "screens/vms/query",
+            """m.replaceTerm('label:a="b c" state:paused', ['state'], 'state:running')""",
+            "'label:a=b c' state:running",
+        ),
         ("app/router", "m.href('vms', 'a/b', {q: 'node:n1', sort: ''})", "#/vms/a%2Fb?q=node:n1"),
         ("app/router", "m.matchPath('/vms/:name/:tab?', '/vms/a%2Fb')", {"name": "a/b"}),
         ("app/router", "m.matchPath('/vms/:name', '/vms/%')", None),

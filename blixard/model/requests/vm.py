@@ -164,7 +164,21 @@ class DeleteVmRequest(Value, frozen=True):
 
 
 class GetVmStatusRequest(Value, frozen=True):
+    """`with_ssh_keys` adds `ssh_keys` to the reply, for which the node parses the user-data."""
+
     name: str = ""
+    with_ssh_keys: bool = False
+
+
+class SshKey(Value, frozen=True):
+    """A public key in a VM's user-data. `user` is '' for the image's default user.
+
+    `fingerprint` is what ``ssh-keygen -l`` prints, such as ``SHA256:...``.
+    """
+
+    user: str = ""
+    fingerprint: str = ""
+    comment: str = ""
 
 
 class ListVmsRequest(Value, frozen=True):
@@ -183,10 +197,14 @@ class ListVmsReply(Value, frozen=True):
 
 
 class VmReply(Value, frozen=True):
-    """`warnings` describe settings that were applied, but are unlikely to work in the guest."""
+    """`warnings` describe settings that were applied, but are unlikely to work in the guest.
+
+    `ssh_keys` are only in the reply to GetVmStatus with `with_ssh_keys`.
+    """
 
     vm: Vm | None = None
     warnings: tuple[str, ...] = ()
+    ssh_keys: tuple[SshKey, ...] = ()
 
 
 class WaitVmRequest(Value, frozen=True):

@@ -67,6 +67,8 @@ class VmSummary(Value, frozen=True):
     """The short form of a VM. The fields mean the same as in `Vm`, `VmSpec` and `VmStatus`.
 
     `operation` is the ID of the VM's running migration. `on_shared_pool` refers to the root disk.
+    `uses` has the VM's networks, security groups, device classes, and images other than `image`,
+    such as ``network/nat``, ``security_group/web``, ``device_class/gpu`` and ``image/setup:1``.
     """
 
     uuid: str = ""
@@ -93,6 +95,7 @@ class VmSummary(Value, frozen=True):
     ha: HaSummary | None = None
     on_shared_pool: bool = False
     backup: BackupCoverage | None = None
+    uses: tuple[str, ...] = ()
 
 
 class RemovedResources(Value, frozen=True):

@@ -145,7 +145,7 @@ def _locked_target_warnings(state: ClusterState, steps: list[StepRecord]) -> Ite
 
 def _message_with_vm_name(vm: VmRecord, error: BlixardError) -> str:
     """Return the error's message, with the VM's name added if the message lacks it."""
-    has_name = f"VM {vm.name} " in f"{error.message} "
+    has_name = f"VM {vm.name} " in f"{error.message} ".replace(":", " ")
     return error.message if has_name else f"VM {vm.name}: {error.message}"
 
 

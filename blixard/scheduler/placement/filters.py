@@ -228,7 +228,7 @@ def no_node_error(
     codes, fields = {error.code for error in errors}, {error.field for error in errors}
     reasons = {error.reason for error in errors}
     shown = [
-        f"{node}: {error.message if len(fields) == 1 else error}"
+        f"{node}: {error.message if len(fields) == 1 or error.field == field else error}"
         for node, error in list(refusals.items())[:REFUSALS_SHOWN]
     ]
     if more := len(refusals) - len(shown):

@@ -69,14 +69,19 @@ def unreachable(facts: Facts) -> Iterator[Problem]:
             )
         elif summary:
             is_idle = member.witness or is_cleanly_drained(facts.state, name)
+            lock = facts.state.maintenance_lock
+            advice = (
+                f"{name} is down for maintenance: start the host when that work is done"
+                if is_idle and lock is not None and name in lock.nodes
+                else f"check the power and the network of {name}, and run 'blixard doctor' there"
+            )
             yield _problem(
                 name,
                 ProblemKind.NODE_UNREACHABLE,
                 Severity.WARNING if is_idle else Severity.CRITICAL,
                 summary=summary,
                 remedy=facts.privileged(
-                    f"check the power and the network of {name}, and run 'blixard doctor' there. "
-                    "If the host is beyond repair, see docs/operations/recovery.md"
+                    f"{advice}. If the host is beyond repair, see docs/operations/recovery.md"
                 ),
             )
 

@@ -33,6 +33,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
     VmSpec: frozenset({"allow_duplicate_addresses"}),
     Retention: frozenset({"yearly"}),
+    r.GetVmStatusRequest: frozenset({"with_ssh_keys"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),

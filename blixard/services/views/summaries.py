@@ -51,7 +51,19 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
         operation=record.moving or "",
         replication=_replication_summary(record, status.protection),
         ha=None if status.ha is None else r.HaSummary(status.ha.state, status.ha.message),
+        uses=_used_resources(record),
     )
+
+
+def _used_resources(record: VmRecord) -> tuple[str, ...]:
+    spec = record.spec
+    used = {
+        *(f"network/{nic.network}" for nic in spec.nics),
+        *(f"security_group/{name}" for name in spec.security_groups),
+        *(f"device_class/{name}" for name in spec.devices),
+        *(f"image/{key}" for key, _ in record.images if key != record.image),
+    }
+    return tuple(sorted(used))
 
 
 def is_volatile(record: VmRecord, state: ClusterState) -> bool:

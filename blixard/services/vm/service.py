@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 import msgspec
 from msgspec.structs import replace
 
-from blixard.aiokit.pacing import compute
+from blixard.aiokit.pacing import compute, compute_in_bulk
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -37,6 +37,7 @@ from blixard.services.importing.archive import import_vm
 from blixard.services.replication.last_copies import check_replication_change
 from blixard.services.views import records as views
 from blixard.services.vm.logins import with_comparison
+from blixard.services.vm.ssh_keys import ssh_keys
 from blixard.services.vm.transfer_warnings import transfer_warnings
 from blixard.services.vm.volume_moves import commit_with_volumes, dry_run
 from blixard.services.vm.wait import wait_vm
@@ -331,7 +332,12 @@ class VmService:
 
     async def get_vm_status(self, ctx: CallContext, request: r.GetVmStatusRequest) -> r.VmReply:
         """Return a VM with its status."""
-        return r.VmReply(vm=views.vm(ctx.node_ctx.vm(request.name), ctx.node_ctx.state))
+        record = ctx.node_ctx.vm(request.name)
+        reply = r.VmReply(vm=views.vm(record, ctx.node_ctx.state))
+        if not request.with_ssh_keys:
+            return reply
+        keys = await compute_in_bulk(ssh_keys, record, ctx.node_ctx.secrets)
+        return replace(reply, ssh_keys=keys)
 
     async def wait_vm(self, ctx: CallContext, request: r.WaitVmRequest) -> r.WaitVmReply:
         """Wait until the VM meets all conditions."""

@@ -17,6 +17,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import inventory
 from blixard.state.outcome import Refused
+from blixard.state.vm.users import describe_users
 
 RuleResult = tuple[ClusterState, str]
 
@@ -48,12 +49,11 @@ def drop(state: ClusterState, command: c.Command, body: DropDeviceClass) -> Rule
     """Delete a class that no VM asks for."""
     if body.name not in state.device_classes:
         raise Refused(Code.NOT_FOUND, f"there is no device class {body.name}", field="name")
-    if users := _users(state, body.name):
-        more = f" and {len(users) - 1} more" if users[1:] else ""
+    if users := [vm.name for vm in _users(state, body.name)]:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"device class {body.name} is in use by VM {users[0].name}{more}: remove the devices "
-            "from the VMs first",
+            f"device class {body.name} is in use by {describe_users(users, command.level)}: remove "
+            "the devices from the VMs first",
             field="name",
         )
     return replace(state, device_classes=state.device_classes.remove(body.name)), body.name

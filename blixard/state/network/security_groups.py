@@ -12,6 +12,7 @@ from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec
 from blixard.model.vm import USER_NETWORK
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.vm.users import describe_users
 
 RuleResult = tuple[ClusterState, str]
 
@@ -42,11 +43,10 @@ def drop(state: ClusterState, command: c.Command, body: DropSecurityGroup) -> Ru
     if old is None or old.tenant != body.tenant:
         raise Refused(Code.NOT_FOUND, f"there is no security group {body.name}", field="name")
     if members := [vm.name for vm in state.vms.values() if body.name in vm.spec.security_groups]:
-        more = f" and {len(members) - 1} more" if len(members) > 1 else ""
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"security group {body.name} is in use by VM {min(members)}{more}: remove the group "
-            "from its VMs first",
+            f"security group {body.name} is in use by {describe_users(members, command.level)}: "
+            "remove the group from its VMs first",
             field="name",
         )
     return replace(state, security_groups=state.security_groups.remove(body.name)), body.name

@@ -39,7 +39,9 @@ export const errorsShownAtFields = new WeakSet();
 function useDescription({ name, hint, error }) {
   const id = useId();
   const apiError = useContext(FieldErrors);
-  const matches = apiError && name && [".", "["].some((next) => `${apiError.field}.`.startsWith(name + next));
+  // The API reports a limit on the number of resources at the name, but another name would not help.
+  const field = apiError?.code === "resource_exhausted" && apiError.field.endsWith("name") ? "" : apiError?.field;
+  const matches = apiError && name && [".", "["].some((next) => `${field}.`.startsWith(name + next));
   if (matches) errorsShownAtFields.add(apiError);
   const message = error || (matches && errorText(apiError));
   const description = message

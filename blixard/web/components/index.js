@@ -24,7 +24,7 @@ export {
 export { Icon } from "./icons.js";
 export { Card, Facts, None, Page, Stat, Tabs } from "./layout.js";
 export { Menu } from "./menu.js";
-export { Badge, HostLink, Labels, Meter, Progress, State, Time, toneOf, VmLink } from "./status.js";
+export { Badge, HostLink, Labels, Meter, Progress, State, Time, toneOf, VmCount, VmLink } from "./status.js";
 export { Table } from "./table.js";
 export { toast } from "./toast.js";
 export { UserText } from "./user-text.js";

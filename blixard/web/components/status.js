@@ -1,7 +1,7 @@
 // Small components that show one value.
 import { serverNow } from "../api/request-id.js";
 import { href } from "../app/router.js";
-import { ago, dateTime, percent, words } from "../lib/format.js";
+import { ago, count, dateTime, percent, words } from "../lib/format.js";
 import { classes, html } from "../lib/html.js";
 import { Observable, useSelected } from "../lib/observable.js";
 import { repeatWhileVisible } from "../lib/timing.js";
@@ -113,6 +113,15 @@ export function Time({ ms }) {
 /** @param {{name: string}} props */
 export function VmLink({ name }) {
   return name ? html`<a class="name-link" href=${href("vms", name)}>${name}</a>` : html`<${None} />`;
+}
+
+/**
+ * A number of VMs that links to their list.
+ * @param {{value: number, filter: string}} props `filter` is a search of the VM list, such as "network:lan"
+ */
+export function VmCount({ value, filter }) {
+  if (!value) return html`<span class="muted">No VM</span>`;
+  return html`<a class="nowrap" href=${href("vms", { q: filter })}>${count(value, "VM")}</a>`;
 }
 
 /** @param {{name: string}} props */

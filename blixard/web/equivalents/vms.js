@@ -148,11 +148,16 @@ export const VM_MAPPINGS = {
   },
 
   "VmService/RecoverVm": ({ name, from_node, node, old_disk, tenant, keep_disks, host_is_off, force }) => ({
-    task: task(keep_disks ? "Keep the older disks of" : "Fail over", name, "vm_recover", {
+    task: task(
+      keep_disks ? "Keep the older disks of" : old_disk ? "Return to the old disk of" : "Fail over",
       name,
-      from_node,
-      ...nonEmpty({ node, old_disk, tenant, keep_disks, host_is_off, force }),
-    }),
+      "vm_recover",
+      {
+        name,
+        from_node,
+        ...nonEmpty({ node, old_disk, tenant, keep_disks, host_is_off, force }),
+      },
+    ),
     commands: [
       bulkCommand(
         "vm recover",

@@ -72,6 +72,7 @@ def test_each_target_accounts_for_the_vms_planned_earlier() -> None:
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "unmovable")
     message = caught.value.message
     assert message.startswith("node a cannot be drained, and no migration was started: ")
+    assert "was started: no other node" in message
     assert message.count("no other node can take VM a") == 1
     assert "node b has a capacity of 8192 MiB" in message
     assert "node c has a capacity of 8192 MiB" in message

@@ -64,6 +64,27 @@ function usageColumn({ key, label, isSize }) {
   return { id: key, label, wide: key !== "vms" && key !== "memory_mib", sort: (quota) => quota.used[key], cell };
 }
 
+/**
+ * Lists the limits that few quotas have, and that therefore get no column of their own.
+ * @param {Quota} quota
+ */
+function otherLimits(quota) {
+  const limits = { ...quota.backup_limits, ...quota.extra_limits };
+  const usage = quota.tenant === DEFAULT_QUOTA ? undefined : { ...quota.backup_used, ...quota.extra_used };
+  /** @type {{key: keyof typeof limits, label: string, isSize?: boolean}[]} */
+  const resources = [
+    { key: "backups", label: "Backups per store" },
+    { key: "backup_mib", label: "Backup size per store", isSize: true },
+    ...EXTRA_RESOURCES,
+  ];
+  return resources.map(({ key, label, isSize }) => {
+    const [used, limit, format] = [usage?.[key], limits[key], isSize ? mib : number];
+    return limit
+      ? html`<div>${label}: ${used === undefined ? "at most" : `${format(used)} of`} ${format(limit)}</div>`
+      : null;
+  });
+}
+
 /** @type {Column<Quota>[]} */
 const COLUMNS = [
   {
@@ -75,6 +96,7 @@ const COLUMNS = [
     </span>`,
   },
   ...RESOURCES.map(usageColumn),
+  { id: "other", label: "Other limits", wide: true, cell: otherLimits },
   {
     id: "actions",
     label: "Actions",

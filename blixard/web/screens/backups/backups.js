@@ -5,7 +5,8 @@ import { href } from "../../app/router.js";
 import { Card, Page, Progress, Tabs, VmLink } from "../../components/index.js";
 import { bytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { useChanges } from "../../store/cluster.js";
+import { useSelected } from "../../lib/observable.js";
+import { snapshot, useChanges } from "../../store/cluster.js";
 import { can } from "../../store/session.js";
 import { Catalog } from "./catalog.js";
 import { OffsiteCopies } from "./offsite.js";
@@ -31,8 +32,12 @@ export default function Backups({ params, query }) {
   const tabs = TABS.filter((tab) => can(tab.needs)).map((tab) => ({ ...tab, href: href("backups", tab.id) }));
   const current = tabs.find((tab) => tab.id === params.tab) ?? tabs[0];
   const View = current?.view ?? Catalog;
+  // A short job can begin and end between two polls, but it changes the time of its VM's last backup.
+  const lastBackups = useSelected(snapshot, ({ vms }) =>
+    [...vms.values()].reduce((sum, vm) => sum + (vm.backup?.last?.at_ms ?? 0), 0),
+  );
   // A listing reads the store, so it is repeated only when a job has begun or ended, or a drill has a result.
-  const refresh = [useChanges("drills"), ...jobs.map((job) => job.name)].join();
+  const refresh = [useChanges("drills"), lastBackups, ...jobs.map((job) => job.name)].join();
   return html`<${Page} title="Backups" tabs=${html`<${Tabs} label="Backups" current=${current?.id} tabs=${tabs} />`}>
     ${jobs.length > 0 && html`<${Card} title="Running now"><div class="stack">${jobs.map(job)}</div><//>`}
     <${View} query=${query} refresh=${refresh} />

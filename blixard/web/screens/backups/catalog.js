@@ -14,10 +14,9 @@ import {
   SearchInput,
   SelectField,
   Table,
-  Time,
   VmLink,
 } from "../../components/index.js";
-import { bytes, count } from "../../lib/format.js";
+import { bytes, count, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
 import { DeleteBackupDialog, RestoreDialog, RestoreDiskDialog, VerifyBackupDialog } from "../vm/backup-dialogs.js";
@@ -43,7 +42,7 @@ const COLUMNS = [
     cell: (backup) => html`<${VmName} backup=${backup} />
       <${BadVerdict} backup=${backup} />`,
   },
-  { id: "taken", label: "Taken", cell: (backup) => html`<${Time} ms=${backup.created_at_ms} />` },
+  { id: "taken", label: "Taken", cell: (backup) => dateTime(backup.created_at_ms) },
   { id: "tenant", label: "Tenant", wide: true, cell: (backup) => backup.tenant },
   {
     id: "schedule",

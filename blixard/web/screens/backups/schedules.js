@@ -1,4 +1,5 @@
 // Backup schedules, and the latest result for each of their VMs.
+import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
 import {
   Badge,
@@ -21,8 +22,8 @@ import { UnscheduledVms } from "./coverage.js";
 import { DeleteDialog, PauseDialog, PruneDialog, ScheduleDialog, SET_SCHEDULE } from "./schedule-dialogs.js";
 import { describeRetention, describeSelection, describeTimes } from "./schedule-text.js";
 
-/** A schedule with more VMs than this lists only those that need attention. */
-const MAX_LISTED_VMS = 20;
+const FIRST_ROWS = 20;
+const MORE_ROWS = 100;
 
 /** @param {Schema<"ScheduledVm">} vm */
 function needsAttention(vm) {
@@ -89,7 +90,8 @@ export function Schedules({ refresh }) {
 function Schedule({ schedule }) {
   const { spec, vms } = schedule;
   const troubled = vms.filter(needsAttention);
-  const isLong = vms.length > MAX_LISTED_VMS;
+  const [limit, setLimit] = useState(FIRST_ROWS);
+  const rows = [...troubled, ...vms.filter((vm) => !needsAttention(vm))].slice(0, Math.max(limit, troubled.length));
   /** @param {(props: {schedule: Schema<"BackupSchedule">, onClose: () => void}) => Children} dialog */
   const open = (dialog) => () => openDialog(dialog, { schedule });
   const items = [
@@ -127,12 +129,12 @@ function Schedule({ schedule }) {
     ["Tenant", schedule.tenant || "All tenants"],
     ["Runs as", schedule.author],
   ];
-  const empty = isLong ? `None of the ${count(vms.length, "VM")} has a problem.` : "The schedule selects no VM.";
   return html`<${Card} title=${spec.name} actions=${actions}>
     <div class="grid two">
       <${Facts} items=${facts} />
       <div class="plan-table">
-        <${Table} label=${`VMs of ${spec.name}`} columns=${spec.drill ? [...COLUMNS, DRILL_COLUMN] : COLUMNS} rows=${isLong ? troubled : vms} empty=${empty} />
+        <${Table} label=${`VMs of ${spec.name}`} columns=${spec.drill ? [...COLUMNS, DRILL_COLUMN] : COLUMNS} rows=${rows} empty="The schedule selects no VM." />
+        ${rows.length < vms.length && html`<${Button} small kind="quiet" onClick=${() => setLimit(rows.length + MORE_ROWS)}>Show more of the ${count(vms.length, "VM")}<//>`}
       </div>
     </div>
   <//>`;

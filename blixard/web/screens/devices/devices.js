@@ -1,6 +1,6 @@
 // Device classes, and the PCI and USB devices of the hosts.
 import { useCall } from "../../api/hooks.js";
-import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
+import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table, VmCount } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { ClassDialog, DELETE, DeleteDialog, SET } from "./dialogs.js";
@@ -43,7 +43,12 @@ const CLASS_COLUMNS = [
     wide: true,
     cell: ({ spec }) => (spec.tenants.includes("*") ? "All" : spec.tenants.join(", ") || "None"),
   },
-  { id: "vms", label: "VMs", wide: true, cell: ({ vms }) => String(vms.length) },
+  {
+    id: "vms",
+    label: "VMs",
+    wide: true,
+    cell: ({ spec, vms }) => html`<${VmCount} value=${vms.length} filter="device:${spec.name}" />`,
+  },
   {
     id: "actions",
     label: "Actions",

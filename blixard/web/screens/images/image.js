@@ -15,8 +15,9 @@ import {
   Page,
   Table,
   Time,
+  VmCount,
 } from "../../components/index.js";
-import { bytes, count } from "../../lib/format.js";
+import { bytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useImages, useNodes } from "../../store/cluster.js";
 import { DropReplicaDialog, imageActions } from "./dialogs.js";
@@ -54,7 +55,6 @@ function facts(image) {
   const { replicas, pins, prefetch } = image.placing;
   /** @param {string[]} selectors */
   const hosts = (selectors) => (selectors.includes("*") ? "All hosts" : selectors.join(", "));
-  const vms = html`<a href=${href("vms", { q: `image:${referenceOf(image)}` })}>${count(image.used_by, "VM")}</a>`;
   return [
     ["Format", [image.is_iso ? "iso" : image.format, image.source?.form].filter(Boolean).join(", imported from ")],
     ["File size", bytes(image.size_bytes)],
@@ -68,7 +68,7 @@ function facts(image) {
     ],
     ["Tenant", image.tenant],
     ["Added", html`<${Time} ms=${image.created_at_ms} />`],
-    ["Used by", image.used_by ? vms : "No VM"],
+    ["Used by", html`<${VmCount} value=${image.used_by} filter="image:${referenceOf(image)}" />`],
     ["Minimum replicas", replicas || "The cluster's default"],
     pins.length > 0 && ["Pinned on", hosts(pins)],
     prefetch.length > 0 && ["Prefetched on", hosts(prefetch)],

@@ -14,6 +14,7 @@ import {
   SearchInput,
   Table,
   Time,
+  VmCount,
 } from "../../components/index.js";
 import { bytes, count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
@@ -40,10 +41,7 @@ function replicas(image) {
 
 /** @param {Schema<"Image">} image */
 function users(image) {
-  if (!image.used_by) return html`<span class="muted">No VM</span>`;
-  const text = count(image.used_by, "VM");
-  // The VM list can filter by the root disk's image, but not by a disc.
-  return image.is_iso ? text : html`<a href=${href("vms", { q: `image:${referenceOf(image)}` })}>${text}</a>`;
+  return html`<${VmCount} value=${image.used_by} filter="image:${referenceOf(image)}" />`;
 }
 
 /** @type {Column<Schema<"Image">>[]} */

@@ -1,6 +1,6 @@
 // Cluster networks: VXLAN networks between the hosts, and VLANs on the hosts' bridges.
 import { useCall } from "../../api/hooks.js";
-import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
+import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table, VmCount } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { DELETE, DeleteDialog, NetworkDialog, SET } from "./dialogs.js";
@@ -48,7 +48,13 @@ const COLUMNS = [
     cell: ({ spec }) => spec.tenant || muted("All"),
   },
   { id: "hosts", label: "Hosts", wide: true, cell: ({ spec }) => spec.nodes.join(", ") || muted("All") },
-  { id: "vms", label: "VMs", wide: true, sort: ({ vms }) => vms, cell: ({ vms }) => String(vms) },
+  {
+    id: "vms",
+    label: "VMs",
+    wide: true,
+    sort: ({ vms }) => vms,
+    cell: ({ spec, vms }) => html`<${VmCount} value=${vms} filter="network:${spec.name}" />`,
+  },
   {
     id: "actions",
     label: "Actions",

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { setQuery } from "../../app/router.js";
-import { Button, Card, Empty, Loading, Page, SearchInput, Segmented } from "../../components/index.js";
+import { Button, Card, Empty, Loading, Page, SearchInput, SelectField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useSynced } from "../../store/cluster.js";
 import { useAllOperations } from "./all-operations.js";
@@ -9,9 +9,11 @@ import { OperationTable } from "./operation-table.js";
 
 const PAGE_SIZE = 100;
 const FILTERS = [
-  { value: "", label: "All" },
+  { value: "", label: "All states" },
   { value: "running", label: "Running" },
+  { value: "completed", label: "Completed" },
   { value: "failed", label: "Failed" },
+  { value: "cancelled", label: "Cancelled" },
 ];
 
 /** @param {import("../../app/routes.js").ScreenProps} props */
@@ -35,7 +37,7 @@ export default function OperationList({ query: { q = "", show = "" } }) {
     <${Page} title="Operations" subtitle="Migrations, drains, rebalances, backups, restores and drills">
       <div class="toolbar">
         <${SearchInput} label="Filter by VM, host or user" value=${q} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
-        <${Segmented} label="Show" hideLabel options=${FILTERS} value=${show} onChange=${(/** @type {string} */ show) => setQuery({ show })} />
+        <${SelectField} label="State" hideLabel options=${FILTERS} value=${show} onChange=${(/** @type {string} */ show) => setQuery({ show })} />
       </div>
       <${Card} flush>
         ${synced ? html`<${OperationTable} label="Operations" operations=${operations.slice(0, limit)} empty=${empty} />` : html`<${Loading} />`}

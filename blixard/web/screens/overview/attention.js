@@ -3,7 +3,7 @@ import { href } from "../../app/router.js";
 import { Button, Card, errorText, Icon, toast } from "../../components/index.js";
 import { number } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { useNodes } from "../../store/cluster.js";
+import { useNodes, useSynced } from "../../store/cluster.js";
 import { useProblems } from "../../store/problems.js";
 import { COMMAND, remediesOf } from "./remedies.js";
 
@@ -75,6 +75,7 @@ function RemedyButton({ remedy: { label, needs, open }, title }) {
 function Row({ problem }) {
   const tone = TONES[problem.severity];
   const title = errorText({ message: problem.summary });
+  useSynced(); // The buttons depend on the rows of the VMs.
   const link = linkOf(problem, useNodes().has(problem.node));
   return html`
     <li class="tone-${tone}">

@@ -3,6 +3,7 @@
 import { call } from "../../api/client.js";
 import { openDialog } from "../../components/index.js";
 import { snapshot } from "../../store/cluster.js";
+import { lacksBackup } from "../vms/query.js";
 
 /** @typedef {{label: string, needs: Method, open: () => Promise<void>}} Remedy */
 
@@ -10,6 +11,8 @@ import { snapshot } from "../../store/cluster.js";
 export const COMMAND = /(?<!\w)'([^']+)'(?!\w)/;
 const READ_ONLY =
   /^(?:(?!update |set )[a-z-]+ )*(?:show|list|status|doctor|top|stores|recovery-points|console|support)(?: |$)| --dry-run$/;
+/** Advice that applies only if a VM has a backup, up to the end of its sentence. The group is the VM's name. */
+const IF_BACKED_UP = /the VM has a backup, .*?'blixard vm backup restore\S* ([\w.-]+).*?(?:\. |$)/g;
 /** A placeholder such as NAME is in upper case, and therefore gets no button. */
 const NAME = "([a-z0-9][\\w.-]*)";
 
@@ -159,7 +162,10 @@ function remedyFor(command) {
  * @param {string} text
  */
 export function remediesOf(text) {
-  const commands = text.split(COMMAND).filter((part, position) => position % 2 && part.startsWith("blixard "));
+  const applicable = text.replace(IF_BACKED_UP, (advice, name) =>
+    lacksBackup(snapshot.value.vms.get(name)) ? "" : advice,
+  );
+  const commands = applicable.split(COMMAND).filter((part, position) => position % 2 && part.startsWith("blixard "));
   // Quoted commands are consecutive steps, so an old disk's remedy words this alternative differently.
   const oldDiskId = /instead, recover the VM with --old-disk (\w+)/.exec(text)?.[1];
   if (oldDiskId) commands.unshift(`blixard vm recover vm --old-disk ${oldDiskId}`);

@@ -1,6 +1,6 @@
 // Security groups: the rules that filter the traffic of VMs.
 import { useCall } from "../../api/hooks.js";
-import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
+import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table, VmCount } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
 import { DELETE, DeleteDialog, SET, SecurityGroupDialog } from "./dialogs.js";
@@ -33,7 +33,13 @@ const COLUMNS = [
   { id: "egress", label: "Egress", wide: true, cell: ({ spec }) => describe(spec.egress, "to", "Not restricted") },
   { id: "addresses", label: "Allowed addresses", wide: true, cell: ({ spec }) => spec.allowed_addresses?.join(", ") },
   { id: "tenant", label: "Tenant", wide: true, sort: ({ tenant }) => tenant, cell: ({ tenant }) => tenant },
-  { id: "vms", label: "VMs", wide: true, sort: ({ vms }) => vms, cell: ({ vms }) => String(vms) },
+  {
+    id: "vms",
+    label: "VMs",
+    wide: true,
+    sort: ({ vms }) => vms,
+    cell: ({ spec, vms }) => html`<${VmCount} value=${vms} filter="security-group:${spec.name}" />`,
+  },
   {
     id: "actions",
     label: "Actions",

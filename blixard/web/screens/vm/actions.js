@@ -3,6 +3,7 @@
 import { href } from "../../app/router.js";
 import { openDialog } from "../../components/index.js";
 import { snapshot } from "../../store/cluster.js";
+import { lacksBackup } from "../vms/query.js";
 import { CloneDialog, DeleteDialog, FailoverDialog, MigrateDialog, RenameDialog } from "./dialogs.js";
 import { KeepDisksDialog, RecreateDiskDialog, RecreateFirmwareDialog, RestoreFirmwareDialog } from "./lost-disks.js";
 import { PauseDialog, RestartDialog, ResumeDialog, StartDialog, StopDialog } from "./power-dialogs.js";
@@ -52,10 +53,12 @@ export function actionsOf(vm) {
     edit: links("Edit", "edit", "VmService/UpdateVm", href("edit-vm", name)),
     migrate: opens("Migrate", "migrate", "VmService/MigrateVm", MigrateDialog),
     failover: canFailOver(vm) && opens("Fail over", "replica", "VmService/RecoverVm", FailoverDialog),
-    restore: links("Restore a backup", "restore", "VmService/RestoreVm", href("vms", name, "backups")),
+    restore:
+      !lacksBackup(vm) && links("Restore a backup", "restore", "VmService/RestoreVm", href("vms", name, "backups")),
     recreate: opens("Recreate disk", "volume", "VmService/RecreateVmDisk", RecreateDiskDialog, true),
     keepDisks: opens("Keep the older disks", "volume", "VmService/RecoverVm", KeepDisksDialog, true),
-    restoreFirmware: opens("Restore firmware state", "restore", "VmService/RestoreVmDisk", RestoreFirmwareDialog),
+    restoreFirmware:
+      !lacksBackup(vm) && opens("Restore firmware state", "restore", "VmService/RestoreVmDisk", RestoreFirmwareDialog),
     recreateFirmware: opens(
       "Recreate firmware state",
       "volume",

@@ -129,16 +129,16 @@ function Schedules({ name }) {
     ];
     return html`<${Table} label="Schedules" columns=${columns} rows=${rows} empty="No schedule backs up this VM." />`;
   };
-  const manage = html`<${Button} small href=${href("backups")}>All schedules<//>`;
+  const manage = html`<${Button} small href=${href("backups", "schedules")}>All schedules<//>`;
   return html`<${Card} title="Schedules" actions=${manage} flush><${Loaded} result=${result}>${table}<//><//>`;
 }
 
 /** @param {TabProps & {stores: Schema<"VmBackupStore">[]}} props */
-function StoreBackups({ vm, row: { name }, allows, stores }) {
+function StoreBackups({ vm, row: { name, backup }, allows, stores }) {
   const [chosen, choose] = useState("");
   const { name: store, problem } = stores.find((each) => each.name === chosen) ?? stores[0];
   const jobs = useCall("VmService/ListBackupJobs", { name }, { every: 3000 }).data?.jobs ?? [];
-  const refresh = `${jobs.length} ${useChanges("drills")}`;
+  const refresh = `${jobs.length} ${useChanges("drills")} ${backup?.last?.id}`;
   const result = useCall("VmService/ListVmBackups", { name, store }, { refresh, every: 60_000 });
   const actions = html`
     ${stores.length > 1 && html`<${SelectField} label="Store" hideLabel options=${stores.map((each) => each.name)} value=${store} onChange=${choose} />`}

@@ -1,6 +1,7 @@
 // Explains why a VM is not running, and what else needs attention. Pure.
 
 import { capitalize, count, dateTime, mib } from "../../lib/format.js";
+import { lacksBackup } from "../vms/query.js";
 
 /**
  * @typedef {object} Finding
@@ -28,7 +29,8 @@ function paragraph(message, ...sentences) {
  * @param {boolean} onSharedPool
  * @returns {Finding}
  */
-function unreachableHost({ node, status: { message, ha, protection } }, onSharedPool) {
+function unreachableHost({ node, status }, onSharedPool) {
+  const { message, ha, protection } = status;
   const title = `The host ${node} is unreachable`;
   if (ha?.state === "failing_over") {
     return {
@@ -41,7 +43,9 @@ function unreachableHost({ node, status: { message, ha, protection } }, onShared
     ? "The VM is on a shared pool. If the host is powered off, you can fail the VM over, and it keeps its disks there."
     : protection?.taken_at_ms
       ? "If the host is powered off, you can fail the VM over to its replica."
-      : "The VM has no replica. Wait for the host to return, or restore a backup.";
+      : lacksBackup(status)
+        ? "The VM has no replica, and the cluster knows of no backup. Wait for the host to return."
+        : "The VM has no replica. Wait for the host to return, or restore a backup.";
   return {
     tone: "danger",
     title,

@@ -1,7 +1,8 @@
+import { useCall } from "../../api/hooks.js";
 import { VM_FIELDS } from "../../api/vm-fields.js";
 import { href } from "../../app/router.js";
 import { UsageCharts } from "../../charts/usage.js";
-import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../components/index.js";
+import { Badge, Card, errorText, Facts, HostLink, Labels, State, Time } from "../../components/index.js";
 import { count, mib, number, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
@@ -94,6 +95,18 @@ function plainSettings(spec) {
     .map(({ name, label }) => [label, describeSetting(name, spec[name])]);
 }
 
+/** @param {Pick<TabProps, "vm">} props */
+function SshKeys({ vm }) {
+  const request = { name: vm.spec.name, with_ssh_keys: true };
+  const { data, error } = useCall("VmService/GetVmStatus", request, { refresh: vm.user_data_sha256 });
+  if (!data) return error ? errorText(error) : null;
+  const lines = data.ssh_keys.map(
+    ({ user, fingerprint, comment }) =>
+      html`<span class="mono">${fingerprint}</span> <bdi>${comment}</bdi>${user && html` <span class="muted">(user ${user})</span>`}`,
+  );
+  return list(lines) || "None";
+}
+
 /** @param {TabProps} props */
 function Details({ vm }) {
   const { spec, status, node, home } = vm;
@@ -111,6 +124,8 @@ function Details({ vm }) {
     status.state === "running" && ["Guest agent", status.agent_connected ? "Connected" : "Not connected"],
     ["Tenant", html`<a href=${href("vms", { q: `tenant:${vm.tenant}` })}>${vm.tenant}</a>`],
     ["Labels", html`<${Labels} labels=${spec.labels} />`],
+    ["User-data", vm.user_data_sha256 ? "Stored encrypted" : "None"],
+    vm.user_data_sha256 && ["SSH keys in the user-data", html`<${SshKeys} vm=${vm} />`],
     placement && ["Placement", placement],
     status.ha && ["High availability", html`<${State} value=${status.ha.state} />`],
     ...(status.backup ? backupFacts(status.backup) : []),

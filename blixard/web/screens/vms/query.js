@@ -1,22 +1,33 @@
-// Pure: the search syntax of the VM list. A query is a list of words, and a VM must match all of them.
+// Pure: the search syntax of the VM list. A query is a list of words, and a VM must match all of them. Quotes group words.
 // A word is either `field:value`, or text to find in the name, description, host, image, addresses or labels.
+import { joinWords, splitWords } from "../../lib/words.js";
 import { PROBLEMS } from "./problems.js";
 
 /** @typedef {Schema<"VmSummary">} Vm */
 
-/** @type {Record<string, (vm: Vm, value: string) => boolean>} */
+/** @param {Pick<Vm, "backup">} [vm] */
+export const lacksBackup = (vm) => Boolean(vm?.backup && !vm.backup.last);
+
+/** @type {Record<string, (vm: Vm, value: string, laterWords: string[]) => boolean>} */
 const FIELDS = {
   state: (vm, value) => vm.state === value,
   node: (vm, value) => vm.node === value,
   host: (vm, value) => vm.node === value,
   tenant: (vm, value) => vm.tenant === value,
-  image: (vm, value) => vm.image === value || vm.image.startsWith(`${value}:`),
-  label: (vm, value) => {
+  image: (vm, value) => [`image/${vm.image}`, ...vm.uses].some((used) => `${used}:`.startsWith(`image/${value}:`)),
+  network: (vm, value) => vm.uses.includes(`network/${value}`),
+  "security-group": (vm, value) => vm.uses.includes(`security_group/${value}`),
+  device: (vm, value) => vm.uses.includes(`device_class/${value}`),
+  label: (vm, value, laterWords) => {
     const [key = "", ...rest] = value.split("=");
-    return Object.hasOwn(vm.labels, key) && (!rest.length || vm.labels[key] === rest.join("="));
+    // Without quotes, a value with spaces continues in the next words.
+    const typed = [rest.join("="), ...laterWords, ""].join(" ");
+    const isValue = (/** @type {string} */ label) =>
+      label.length >= rest.join("=").length && typed.startsWith(`${label} `);
+    return Object.hasOwn(vm.labels, key) && (!rest.length || isValue(vm.labels[key]));
   },
-  backup: ({ backup }, value) =>
-    value === "unscheduled" ? backup?.scheduled === false : value === "none" && Boolean(backup) && !backup?.last,
+  backup: (vm, value) =>
+    value === "unscheduled" ? vm.backup?.scheduled === false : value === "none" && lacksBackup(vm),
   problem: (vm, value) => PROBLEMS.some((problem) => (value === "any" || value === problem.id) && problem.affects(vm)),
 };
 
@@ -39,14 +50,15 @@ function searchText(vm) {
 
 /** @param {string} query */
 function wordsOf(query) {
-  return query.split(/\s+/).filter(Boolean);
+  return splitWords(query) ?? query.split(/\s+/).filter(Boolean);
 }
 
 /**
  * @param {string} word
+ * @param {string[]} laterWords
  * @returns {(vm: Vm) => boolean}
  */
-function wordFilter(word) {
+function wordFilter(word, laterWords) {
   const [field = "", ...rest] = word.split(":");
   const matches = rest.length && Object.hasOwn(FIELDS, field) && FIELDS[field];
   if (!matches) {
@@ -54,7 +66,7 @@ function wordFilter(word) {
     return (vm) => searchText(vm).includes(needle);
   }
   const value = rest.join(":");
-  return (vm) => !value || matches(vm, value);
+  return (vm) => !value || matches(vm, value, laterWords);
 }
 
 /**
@@ -62,7 +74,7 @@ function wordFilter(word) {
  * @returns {(vm: Vm) => boolean}
  */
 export function vmFilter(query) {
-  const filters = wordsOf(query).map(wordFilter);
+  const filters = wordsOf(query).map((word, index, words) => wordFilter(word, words.slice(index + 1)));
   return (vm) => filters.every((matches) => matches(vm));
 }
 
@@ -82,5 +94,6 @@ export function findTerm(query, fields) {
  * @param {string} term
  */
 export function replaceTerm(query, fields, term) {
-  return [...wordsOf(query).filter((word) => !findTerm(word, fields)), term].join(" ").trim();
+  const others = wordsOf(query).filter((word) => !fields.some((field) => word.startsWith(`${field}:`)));
+  return joinWords([...others, term].filter(Boolean));
 }
