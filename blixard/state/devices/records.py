@@ -16,8 +16,7 @@ from blixard.model.replicated.devices import (
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import inventory
-from blixard.state.outcome import Refused
-from blixard.state.vm.users import describe_users
+from blixard.state.outcome import Refused, describe_users
 
 RuleResult = tuple[ClusterState, str]
 

@@ -11,8 +11,7 @@ from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecur
 from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec
 from blixard.model.vm import USER_NETWORK
 from blixard.state.cluster import ClusterState
-from blixard.state.outcome import Refused
-from blixard.state.vm.users import describe_users
+from blixard.state.outcome import Refused, describe_users
 
 RuleResult = tuple[ClusterState, str]
 

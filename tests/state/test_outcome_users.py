@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from blixard.state.outcome import describe_users
 from blixard.state.replay_levels import RELEASE_0_20_LEVEL
-from blixard.state.vm.users import describe_users
 
 
 def test_ten_vms_are_named() -> None:
