@@ -39,6 +39,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     ),
     SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
+    r.GetVmStatusRequest: frozenset({"with_ssh_keys"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
