@@ -104,6 +104,11 @@ def of_session(record: TokenRecord) -> Principal:
     return _principal("token", record)
 
 
+def of_record(record: TokenRecord) -> Principal:
+    """Return the principal of a token, a certificate or a session, without authenticating it."""
+    return _principal("token" if record.ca_sha256 is UNSET else "certificate", record)
+
+
 def _principal(kind: Literal["token", "certificate"], record: TokenRecord) -> Principal:
     tenants = () if record.tenants is UNSET else record.tenants
     return Principal(

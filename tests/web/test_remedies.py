@@ -81,7 +81,7 @@ def test_a_dialog_starts_with_the_options_of_its_command(ui: Ui, cluster: WebClu
         "vm backup restore db-1 --name db-copy",
         "volume delete scratch",
         "network update dmz --node n1 --node n2",
-        "node return n2 --uncordon",
+        "node return n2 --all --uncordon",
         "node drain n2",
         "cluster ha arm",
         f"token revoke {cluster.client.tokens()[0].id}",

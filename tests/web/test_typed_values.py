@@ -63,8 +63,7 @@ def test_the_vm_form_refuses_a_comma_and_trims_labels(ui: Ui, cluster: WebCluste
             field.press_sequentially(wrong)
             expect(field).to_have_value(wrong)
             expect(field).to_have_accessible_description(re.compile("The comma could be"))
-            page.locator("[data-confirm]").click()
-            expect(field).to_be_focused()  # the browser has refused to submit the form
+            expect(page.locator("[data-confirm]")).to_be_disabled()
             field.fill(right)
         page.locator("[data-confirm]").click()
         expect(page).to_have_url(re.compile("#/vms/typed$"))

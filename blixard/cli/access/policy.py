@@ -39,7 +39,8 @@ async def set_(session: Session, name: Name, file: File) -> None:
     """Create or replace a custom policy.
 
     The policy takes effect immediately on every node. Policies do not apply to callers on a node's
-    Unix socket, so if a policy locks you out, you can still change it through that socket.
+    Unix socket. A policy that locks out all administrators is therefore accepted only on that
+    socket, where you can also change it again.
 
     Examples:
         blixard policy set night night.cedar

@@ -19,7 +19,7 @@ async def show_placement(
     mask: tuple[str, ...],
     allow_unprotected: bool,
 ) -> None:
-    """Print the node that a new VM would be placed on.
+    """Print the node that a new VM would be placed on, and the actions on its volumes.
 
     :raises BlixardError: if the VM cannot be created.
     """
@@ -34,7 +34,9 @@ async def show_placement(
     )
     if reply.vm is not None:
         raise BlixardError(Code.ALREADY_EXISTS, f"VM {spec.name} already exists", field="spec.name")
-    session.show(reply, lambda: f"{_format_result(spec.name, reply.nodes)}\n{_table(reply.nodes)}")
+    others = (f"- {action}" for action in reply.actions if action not in {"create", "start"})
+    lines = (_format_result(spec.name, reply.nodes), *others, _table(reply.nodes))
+    session.show(reply, lambda: "\n".join(lines))
 
 
 def _format_result(name: str, nodes: tuple[NodeVerdict, ...]) -> str:

@@ -187,6 +187,9 @@ async def revert(
             help="Power state after the revert. as-it-was is the state at the time of the snapshot."
         ),
     ] = PowerAfter.AS_IT_WAS,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only check the revert, and show its warnings.")
+    ] = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:
@@ -200,6 +203,10 @@ async def revert(
     """
     session.vm = name
     wanted = None if power is PowerAfter.AS_IT_WAS else Power(power.value)
+    if dry_run:
+        vm = await session.client.revert_vm(name, snapshot, power=wanted, dry_run=True)
+        session.show_result(vm, f"{name} would be reverted to {snapshot}")
+        return
     with spinner(f"reverting {name} to {snapshot}", quiet=session.settings.quiet):
         vm = await session.client.revert_vm(name, snapshot, power=wanted)
         if wait:

@@ -28,12 +28,17 @@ class SnapshotCalls(Calls):
         request = r.DeleteVmSnapshotRequest(name=vm, snapshot=snapshot)
         return present((await self._unary(request, r.VmSnapshotReply)).vm, "vm")
 
-    async def revert_vm(self, vm: str, snapshot: str, *, power: Power | None = None) -> Vm:
+    async def revert_vm(
+        self, vm: str, snapshot: str, *, power: Power | None = None, dry_run: bool = False
+    ) -> Vm:
         """Request that a VM revert to a snapshot.
 
-        If `power` is None, the VM gets the power state that it had in the snapshot.
+        If `power` is None, the VM gets the power state that it had in the snapshot. A dry run
+        only checks the request and reports its warnings.
         """
-        request = r.RevertVmSnapshotRequest(name=vm, snapshot=snapshot, power=power)
+        request = r.RevertVmSnapshotRequest(
+            name=vm, snapshot=snapshot, power=power, dry_run=dry_run
+        )
         return present((await self._unary(request, r.VmSnapshotReply)).vm, "vm")
 
     async def snapshots(self, vm: str) -> r.ListVmSnapshotsReply:

@@ -34,7 +34,10 @@ class DeletePolicyRequest(Value, frozen=True):
 
 
 class PolicyReply(Value, frozen=True):
-    """`policy` is None after a deletion. `warnings` name the parts that can never match."""
+    """`policy` is None after a deletion.
+
+    `warnings` name the parts that can never match, and the administrators who are locked out.
+    """
 
     changed: bool = False
     policy: Policy | None = None
@@ -46,7 +49,7 @@ class CheckPolicyRequest(Value, frozen=True):
 
 
 class CheckPolicyReply(Value, frozen=True):
-    """`policies` is the number of policies in the text. `warnings` name parts that never match."""
+    """`policies` is the number of policies in the text. `warnings` are as in `PolicyReply`."""
 
     policies: int = 0
     warnings: tuple[str, ...] = ()

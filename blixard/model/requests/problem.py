@@ -17,12 +17,14 @@ class ListProblemsReply(Value, frozen=True):
     """The problems that the caller may see, the most severe first.
 
     `omitted` counts, by kind, the problems that exceed the limit for one kind. `fault_tolerance` is
-    None without quorum, and if etcd provides the quorum.
+    None without quorum, and if etcd provides the quorum. `shutdown_blockers` says, for each drained
+    node, why its host must keep running. The text is empty if the host can be shut down.
     """
 
     problems: tuple[Problem, ...] = ()
     omitted: dict[str, int] = {}
     fault_tolerance: FaultTolerance | None = None
+    shutdown_blockers: dict[str, str] = {}
 
     @property
     def lacks_quorum(self) -> bool:

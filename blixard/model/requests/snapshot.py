@@ -57,3 +57,4 @@ class VmSnapshotReply(Value, frozen=True):
     changed: bool = False
     snapshot: VmSnapshot | None = None
     vm: Vm | None = None
+    warnings: tuple[str, ...] = ()

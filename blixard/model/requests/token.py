@@ -24,6 +24,7 @@ class CreateTokenRequest(Value, frozen=True):
     tenants: tuple[str, ...] = ()
     certificate_request: str = ""
     delegated: bool = False
+    dry_run: bool = False
 
 
 class ListTokensRequest(Value, frozen=True):
@@ -39,11 +40,15 @@ class RevokeTokenRequest(Value, frozen=True):
 
 
 class TokenReply(Value, frozen=True):
-    """`certificate` (PEM) is set if the request contained a certificate request."""
+    """`certificate` (PEM) is set if the request contained a certificate request.
+
+    In a dry run, `notes` say what the token allows.
+    """
 
     token: Token | None = None
     certificate: str = ""
     warnings: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 class WhoAmIRequest(Value, frozen=True):

@@ -34,7 +34,7 @@ from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.what_if import PLANNED_OPERATION_ID, with_vm_on
 from blixard.state.cluster import ClusterState
-from blixard.state.placement.capacity import node_capacity, pool_space_blocker
+from blixard.state.placement.capacity import pool_space_blocker, unreserved_memory_mib
 from blixard.state.placement.cordons import is_on
 from blixard.state.pools.disks import copied_share
 
@@ -196,11 +196,7 @@ def _target_reason(state: ClusterState, vm: VmRecord, node: str) -> str:
         return "home node, onto its replica" if uses_replica(state, vm, node) else "home node"
     if uses_replica(state, vm, node):
         return "onto its replica"
-    usage = node_capacity(state, node)
-    return (
-        f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} of memory free on the "
-        "target"
-    )
+    return f"{format_mib(unreserved_memory_mib(state, node))} of memory free on the target"
 
 
 def _rejection_notes(

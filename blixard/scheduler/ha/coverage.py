@@ -70,9 +70,14 @@ def drain_warnings(
     """
     targets = targets or {}
     vms = [vm for vm in state.visible_vms() if vm.spec.ha is HaMode.RESTART]
-    if not vms:
-        return
     out_of_service = {node, *state.cordons}
+    if not vms:
+        if keeps_quorum(state, node) and not keeps_quorum(state, *out_of_service):
+            yield (
+                f"the cluster loses its quorum if the hosts of {', '.join(sorted(out_of_service))} "
+                "are off together: keep a host running"
+            )
+        return
     if uncovered := [
         vm.name
         for vm in vms

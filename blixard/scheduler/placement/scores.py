@@ -291,8 +291,7 @@ def describe_rank(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Describe the factors of a node's rank, as far as the caller is authorized to see them."""
     parts = []
     if not isinstance(state, ScopedState):
-        load = capacity.node_capacity(state, node)
-        free = format_mib(max(load.most_memory_mib - load.memory_mib, 0))
+        free = format_mib(capacity.unreserved_memory_mib(state, node))
         vms = len(state.vms_by_node.get(node, ()))
         parts = [f"{free} of memory free", f"{vms} VM{'' if vms == 1 else 's'}"]
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images):

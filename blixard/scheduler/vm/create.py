@@ -35,6 +35,7 @@ from blixard.scheduler.vm.disks import (
     check_image_tenant,
     find_image,
     resolve_media,
+    volume_actions,
 )
 from blixard.scheduler.vm.image_requirements import (
     check_cpu_level,
@@ -204,10 +205,13 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
         volumes=media.new_volumes,
         platform=UNSET if first_platform is None else first_platform,
     )
+    start = ("start",) if draft.power is Power.RUNNING else ()
+    # The disks of a clone or a restored VM are copies, which their own plans describe.
+    is_copy = desired.clone_of or desired.has_saved_spec
     return VmPlan(
         body=body,
         after=DeclaredVm(spec, draft.power, desired.user_data),
-        actions=("create", "start") if draft.power is Power.RUNNING else ("create",),
+        actions=("create", *(() if is_copy else volume_actions(state, media)), *start),
         warnings=warnings,
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from msgspec import UNSET, UnsetType
@@ -13,6 +14,7 @@ from blixard.model.pool import describe_pool, stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
+from blixard.model.syntax.sizes import format_mib
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import DeletionProtection, VolumeRecord
@@ -90,6 +92,20 @@ def resolve_media(
     spec, cdrom = _resolve_disc(state, spec, record, node, tenant, "cdrom")
     spec, drivers = _resolve_disc(state, spec, record, node, tenant, "drivers")
     return ResolvedMedia(spec, tuple(created), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
+
+
+def volume_actions(state: ClusterState, media: ResolvedMedia) -> Iterator[str]:
+    """Yield the action for each volume that a VM's plan creates or grows."""
+    for disk in media.spec.disks:
+        if (volume := state.volumes.get(disk.volume)) is None:
+            yield f"create volume {disk.volume}, empty, with {format_mib(disk.size_mib)}"
+        elif disk.size_mib > volume.size_mib:
+            yield growth_action(f"volume {volume.name}", volume.size_mib, disk.size_mib)
+
+
+def growth_action(disk: str, old_mib: int, new_mib: int) -> str:
+    """Return the action for a disk that grows."""
+    return f"grow {disk} from {format_mib(old_mib)} to {format_mib(new_mib)} (it cannot shrink)"
 
 
 def _new_volume(

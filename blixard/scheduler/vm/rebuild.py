@@ -47,6 +47,8 @@ def plan_rebuild(
 
 
 def _warnings(vm: VmRecord) -> Iterator[str]:
+    runs = ", and runs its user-data again" if vm.user_data_fingerprint else ""
+    yield f"the guest of VM {vm.name} gets new SSH host keys{runs}"
     if vm.has_copy:
         yield f"VM {vm.name} cannot fail over until its disks have been replicated again"
     if vm.spec.tpm:

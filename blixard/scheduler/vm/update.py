@@ -47,8 +47,10 @@ from blixard.scheduler.vm import (
 from blixard.scheduler.vm.disks import (
     check_disc_tenants,
     check_image_unchanged,
+    growth_action,
     is_same_disc,
     resolve_media,
+    volume_actions,
 )
 from blixard.scheduler.vm.large_guests import slow_exit_warnings
 from blixard.scheduler.vm.tenant_transfer import (
@@ -245,6 +247,12 @@ def _resume_warnings(record: VmRecord, change: _PowerChange | None) -> tuple[str
     return (f"the guest was paused by its host, and pauses again if the cause remains: {cause}",)
 
 
+def _restart_warnings(record: VmRecord, change: _PowerChange | None) -> tuple[str, ...]:
+    if change is not _RESTART or record.state is not VmState.STOPPED:
+        return ()
+    return (f"VM {record.name} is stopped, so the restart starts it",)
+
+
 def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> VmPlan:
     """Plan new fields and power state for an existing VM.
 
@@ -369,13 +377,17 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         return _with_restart(VmPlan(body=None, before=before, after=before), record, None)
     actions = [f"update {field.name}" for field in changed]
     actions += [f"update {name}" for name in retried]
+    if spec.disk_mib > record.spec.disk_mib:
+        actions.append(growth_action("the root disk", record.spec.disk_mib, spec.disk_mib))
+    actions += volume_actions(state, media)
     if new_platform is not msgspec.UNSET:
         actions.append("update platform")
     if home is not msgspec.UNSET:
         actions.append("update home")
         before = before._replace(home=record.home or ANY_NODE)
     if power_change is not None:
-        actions.append(power_change.verb)
+        is_start = power_change is _RESTART and record.state in {VmState.STOPPED, VmState.FAILED}
+        actions.append(_START.verb if is_start else power_change.verb)
     transfer = _NO_TRANSFER
     if new_owner:
         transfer = describe_transfer(state, record, media, new_owner, desired.backups_from)
@@ -417,6 +429,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *transfer.warnings,
             *request_warnings(state, record, body),
             *_resume_warnings(record, power_change),
+            *_restart_warnings(record, power_change),
             *_placement_warnings(state, record, spec),
             *platform.cpu_model_warnings(state, record, spec),
             *path_warnings,

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.pacing import compute
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import (
@@ -24,6 +25,7 @@ from blixard.schema.methods import METHODS
 from blixard.security import cedar
 from blixard.security.cedar_check import check_policy
 from blixard.security.cedar_validator import Verdict
+from blixard.services.access.lockout import check_lockout
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.revisions import content_revision, quota_revision
 from blixard.state.access import extra_quotas, quotas
@@ -51,6 +53,8 @@ class PolicyService:
         """Validate and store a policy. Storing the same text again changes nothing."""
         verdict = await _validate_policy(ctx, request.text)
         record = PolicyRecord(name=request.name, text=request.text)
+        others = (each for each in ctx.node_ctx.state.policies.values() if each.name != record.name)
+        warnings = verdict.warnings + await _check_lockout(ctx, record, *others)
 
         def decide(state: ClusterState) -> Decision:
             old = state.policies.get(request.name)
@@ -61,7 +65,7 @@ class PolicyService:
         outcome = await ctx.commit(decide)
         stored = ctx.node_ctx.state.policies.get(request.name)
         view = None if stored is None else _policy_view(stored)
-        return r.PolicyReply(changed=outcome is not None, policy=view, warnings=verdict.warnings)
+        return r.PolicyReply(changed=outcome is not None, policy=view, warnings=warnings)
 
     async def delete_policy(
         self, ctx: CallContext, request: r.DeletePolicyRequest
@@ -75,7 +79,9 @@ class PolicyService:
     ) -> r.CheckPolicyReply:
         """Validate a policy text without storing it."""
         verdict = await _validate_policy(ctx, request.text)
-        return r.CheckPolicyReply(policies=verdict.policies, warnings=verdict.warnings)
+        # The text is judged alone, because the request does not name the policy that it replaces.
+        lockouts = await _check_lockout(ctx, PolicyRecord(name="checked", text=request.text))
+        return r.CheckPolicyReply(policies=verdict.policies, warnings=verdict.warnings + lockouts)
 
 
 class QuotaService:
@@ -142,6 +148,11 @@ def check_tenant_is_visible(ctx: CallContext, tenant: str) -> None:
 async def _validate_policy(ctx: CallContext, text: str) -> Verdict:
     callers = {token.name for token in ctx.node_ctx.state.tokens.values() if not token.revoked}
     return await check_policy(text, _METHOD_PERMISSIONS, callers)
+
+
+async def _check_lockout(ctx: CallContext, *policies: PolicyRecord) -> tuple[str, ...]:
+    state, now_ms = ctx.node_ctx.state, ctx.node_ctx.now_ms()
+    return await in_thread(lambda: check_lockout(state, ctx.call.principal, policies, now_ms))
 
 
 def _policy_view(record: PolicyRecord) -> Policy:

@@ -15,14 +15,30 @@ from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import TokenRecord
 from blixard.reconcile.outcomes import raise_if_refused
+from blixard.security import identity, policy
 from blixard.security.caller_certificate import key_sha256
 from blixard.security.certificate_request import read_request
+from blixard.security.policy import Permission
 from blixard.services.access import delegation
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.views import records as views
 from blixard.state.access.tokens import check_name
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+
+_RIGHTS = {
+    Permission.READ: "list and read resources",
+    Permission.VM_WRITE: "manage VMs, volumes and images",
+    Permission.VM_EXEC: "access guests",
+    Permission.NODE_WRITE: "drain hosts",
+    Permission.METRICS: "read the Prometheus metrics",
+    Permission.AUDIT_READ: "read the audit log",
+    Permission.TOKEN_READ: "list tokens",
+    Permission.TOKEN_WRITE: "create and revoke tokens",
+    Permission.POLICY_READ: "read policies",
+    Permission.MEMBER_WRITE: "change the cluster's members, policies and all other settings",
+}
+"""Each permission here stands for the related permissions that the same callers hold."""
 
 
 class TokenService:
@@ -66,6 +82,9 @@ class TokenService:
                 )
             return Decision(body=c.CreateToken(token=new))
 
+        if request.dry_run:
+            planned = ctx.dry_run(decide(ctx.node_ctx.state).body).tokens[request.id]
+            return r.TokenReply(token=views.token(planned), notes=(_describe_rights(planned),))
         await ctx.commit(decide)
         reply = _token_reply(ctx, request.id)
         if csr is None:
@@ -107,6 +126,13 @@ class TokenService:
 
         await ctx.commit(decide)
         return _token_reply(ctx, request.id)
+
+
+def _describe_rights(token: TokenRecord) -> str:
+    granted = policy.granted(identity.of_record(token))
+    rights = "; ".join(text for permission, text in _RIGHTS.items() if permission in granted)
+    scope = f" within {' and '.join(token.tenants)}" if token.tenants else ""
+    return f"anyone who has this token can do the following{scope}: {rights or 'nothing'}"
 
 
 def _token_reply(ctx: CallContext, token_id: str) -> r.TokenReply:

@@ -11,9 +11,11 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.pacing import compute
 from blixard.backups.catalog import delete_backups, list_backups, with_verdicts
+from blixard.backups.search import search_stores
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
+from blixard.model.recovery_point import SEARCH_SECONDS
 from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import (
     BackupSchedule,
@@ -34,6 +36,7 @@ from blixard.reconcile.backup.scheduled_runs import (
 from blixard.scheduler.backup.coverage import schedule_change_warnings
 from blixard.scheduler.backup.due import next_scheduled_ms, schedule_statuses
 from blixard.scheduler.backup.overdue_drills import last_drill_ms, overdue_drills
+from blixard.scheduler.backup.retention_change import keeps_less, retention_warnings
 from blixard.services.audit.service import record_denied
 from blixard.services.authz.actions import DELETE_BACKUPS
 from blixard.services.backup.access import check_local_node
@@ -97,6 +100,8 @@ async def set_backup_schedule(
     if not changed:
         return r.BackupScheduleReply(schedule=view)
     warnings = (*_schedule_warnings(view, stores), *schedule_change_warnings(state, existing))
+    if existing is not None and keeps_less(existing.spec.keep, record.spec.keep):
+        warnings += await _retention_warnings(ctx.node_ctx, state, record)
     return r.BackupScheduleReply(changed=changed, schedule=view, warnings=warnings)
 
 
@@ -322,3 +327,17 @@ def _schedule_warnings(schedule: BackupSchedule, stores: StoresByNode) -> Iterat
         store = next((candidate for candidate in node_stores if candidate.name == spec.store), None)
         if problem := f"the node has no store {spec.store}" if store is None else store.problem:
             yield f"node {node} cannot take backups: {problem}"
+
+
+async def _retention_warnings(
+    node_ctx: NodeContext, state: ClusterState, schedule: ScheduleRecord
+) -> tuple[str, ...]:
+    uuids = {vm.uuid for vm in covered_vms(state, schedule)}
+    stores = [name for name in node_ctx.backups.paths if name == schedule.spec.store]
+    found = await search_stores(
+        node_ctx.backups, stores, lambda label: label.uuid in uuids, state, SEARCH_SECONDS
+    )
+    zone = await in_thread(lambda: zone_or_utc(schedule.spec.time_zone))
+    warnings = retention_warnings(state, schedule, found.backups, node_ctx.now_ms(), zone)
+    slow = (f"store {name} is slow, so older backups are not counted" for name in found.slow_stores)
+    return await compute(lambda: (*warnings, *slow))

@@ -235,7 +235,7 @@ def cordoned(facts: Facts) -> Iterator[Problem]:
         elif unreachable_since(facts.state, name) or not cordon.operation:
             remedy = f"after the maintenance, run 'blixard node uncordon {name}'"
         else:
-            remedy = f"after the maintenance, run 'blixard node return {name} --uncordon'"
+            remedy = f"after the maintenance, run 'blixard node return {name} --all --uncordon'"
             if batch := active_batch(facts.state):
                 remedy += f", once operation {batch.id} has ended"
         yield _problem(

@@ -31,6 +31,7 @@ from blixard.services.cluster.service import leader_name
 from blixard.services.problems.facts import Facts
 from blixard.services.problems.observations import Observer
 from blixard.services.problems.rules import find_problems, truncate
+from blixard.services.problems.shutdown import shutdown_blockers
 from blixard.services.problems.storage import users_of_low_space
 from blixard.services.problems.topology import fault_tolerance
 from blixard.services.usage import disk_space
@@ -218,5 +219,6 @@ def _reply(facts: Facts, visible_types: Collection[str]) -> r.ListProblemsReply:
         for problem in find_problems(facts)
         if problem.subject.partition("/")[0] in visible_types
     )
-    tolerance = fault_tolerance(facts) if "node" in visible_types else None
-    return r.ListProblemsReply(problems=problems, omitted=omitted, fault_tolerance=tolerance)
+    if "node" not in visible_types:
+        return r.ListProblemsReply(problems, omitted)
+    return r.ListProblemsReply(problems, omitted, fault_tolerance(facts), shutdown_blockers(facts))

@@ -29,6 +29,7 @@ NEW_METHODS: frozenset[str] = frozenset(
 )
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    r.CreateTokenRequest: frozenset({"dry_run"}),
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
     VmSpec: frozenset({"allow_duplicate_addresses"}),

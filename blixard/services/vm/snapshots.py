@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
@@ -14,6 +15,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
 from blixard.scheduler.vm import address_conflicts
+from blixard.scheduler.vm.revert import revert_warnings
 from blixard.scheduler.vm.update import revert_pending_error
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
@@ -69,8 +71,10 @@ class SnapshotService:
         self, ctx: CallContext, request: r.RevertVmSnapshotRequest
     ) -> r.VmSnapshotReply:
         """Request a revert to a snapshot. Does nothing if the same revert is pending."""
+        warnings: tuple[str, ...] = ()
 
         def decide(state: ClusterState) -> c.Body | None:
+            nonlocal warnings
             record = require_undeleted_vm(state, request.name)
             snapshot = require_snapshot(record, request.snapshot)
             power = request.power or snapshot.power
@@ -83,6 +87,7 @@ class SnapshotService:
                     address_conflicts.check_revert(state, record, snapshot.name)
                 if record.power is Power.STOPPED:
                     address_conflicts.check_start(state, record)
+            warnings = tuple(revert_warnings(record, snapshot, power))
             return c.RevertVm(
                 uuid=record.uuid,
                 expect_revision=record.revision,
@@ -90,7 +95,8 @@ class SnapshotService:
                 power=power,
             )
 
-        return await _commit(ctx, request, decide)
+        reply = await _commit(ctx, request, decide)
+        return replace(reply, warnings=warnings)
 
     async def list_vm_snapshots(
         self, ctx: CallContext, request: r.ListVmSnapshotsRequest

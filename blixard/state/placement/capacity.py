@@ -56,6 +56,13 @@ def node_capacity(state: ClusterState, node: str) -> NodeLoad:
     )
 
 
+def unreserved_memory_mib(state: ClusterState, node: str) -> int:
+    """Return the memory that a node has for a further guest, beside its reserve for failovers."""
+    load = node_capacity(state, node)
+    reserve_mib = reservation.reserved(state, node).memory_mib if state.leases else 0
+    return max(load.most_memory_mib - load.memory_mib - reserve_mib, 0)
+
+
 def capacity_blocker(
     state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None
 ) -> str:

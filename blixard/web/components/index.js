@@ -1,6 +1,7 @@
 export { Button, IconButton } from "./buttons.js";
 export { BulkChangeDialog } from "./change/bulk-change-dialog.js";
 export { ChangeDialog } from "./change/change-dialog.js";
+export { ConfirmButton, obstacleOf, useInvalidField } from "./change/confirm-button.js";
 export { dataPathFact, Plan, PlanList, STEP_NAMES } from "./change/plan.js";
 export { ChangePlan, ChangePreview, ChangeSection, Equivalents } from "./change/preview.js";
 export { useChange } from "./change/use-change.js";

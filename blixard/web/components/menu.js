@@ -11,7 +11,7 @@ import { Icon } from "./icons.js";
  * @property {() => void} [onSelect]
  * @property {string} [href]
  * @property {boolean} [danger]
- * @property {boolean} [disabled]
+ * @property {string | false} [disabled] why the item cannot be used, which is shown beside its label
  * @property {boolean} [checked] makes the item one of several choices
  * @property {Method} [needs] hides the item from users who may not call this method
  */
@@ -148,10 +148,11 @@ function Item({ item, onClose }) {
       aria-checked=${item.checked}
       tabindex="-1"
       onClick=${onClick}
-      ...${link ? { href: item.href } : { type: "button", disabled: item.disabled }}
+      ...${link ? { href: item.href } : { type: "button", disabled: Boolean(item.disabled) }}
     >
       ${item.icon && html`<${Icon} name=${item.icon} />`}
       <span class="grow">${item.label}</span>
+      ${item.disabled && html`<span class="small">${item.disabled}</span>`}
       ${item.checked && html`<${Icon} name="check" />`}
     <//>
   `;

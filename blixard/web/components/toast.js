@@ -15,13 +15,21 @@ function dismiss(entry) {
   toasts.set(toasts.value.filter((shown) => shown !== entry));
 }
 
+/** @param {Toast} entry */
+function expires(entry) {
+  return entry.expires || (entry.tone !== "danger" && entry.tone !== "warn");
+}
+
 /**
  * Shows a short message. Without `expires`, warnings and errors stay until the user dismisses them.
  * @param {Toast} entry
  */
 export function toast(entry) {
-  toasts.set([...toasts.value, entry].slice(-MAX_TOASTS));
-  if (entry.expires || (entry.tone !== "danger" && entry.tone !== "warn")) setTimeout(() => dismiss(entry), VISIBLE_MS);
+  // A toast that would expire anyway makes room before an unread warning does.
+  const oldest = toasts.value.find(expires) ?? toasts.value[0];
+  if (oldest && toasts.value.length >= MAX_TOASTS) dismiss(oldest);
+  toasts.set([...toasts.value, entry]);
+  if (expires(entry)) setTimeout(() => dismiss(entry), VISIBLE_MS);
 }
 
 export function clearToasts() {

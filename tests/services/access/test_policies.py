@@ -59,7 +59,7 @@ async def test_policy_applies_from_creation_until_deletion(node: InProcessNode) 
 
 
 async def test_policies_do_not_apply_on_the_unix_socket(node: InProcessNode) -> None:
-    await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+    await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
     for key, request in (
         ("VmService/ListVms", r.ListVmsRequest()),
         (DELETE, g.DeletePolicyRequest(name="oops")),
@@ -97,8 +97,8 @@ async def test_invalid_policy_is_refused(node: InProcessNode) -> None:
             await node.call(key, request)
         assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "text")
     assert not node.state.policies
-    checked = await node.call(
-        "PolicyService/CheckPolicy", g.CheckPolicyRequest(text=NOTHING_FOR_TOKENS)
+    checked = await by_unix(
+        node, "PolicyService/CheckPolicy", g.CheckPolicyRequest(text=NOTHING_FOR_TOKENS)
     )
     assert checked.policies == 1
     listed = await node.call("PolicyService/ListPolicies", g.ListPoliciesRequest())
@@ -111,7 +111,7 @@ async def test_invalid_policy_is_refused(node: InProcessNode) -> None:
 
 
 async def test_policies_survive_a_restart(node: InProcessNode) -> None:
-    await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+    await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
     await node.node.consensus.snapshot()
     await node.stop()
     await node.start()
@@ -202,7 +202,7 @@ async def test_attaching_a_volume_is_authorized_against_the_volume(node: InProce
 
 
 async def test_locked_out_admin_is_told_how_to_delete_the_policy(node: InProcessNode) -> None:
-    await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
+    await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
     for role, has_hint in ((Role.ADMIN, True), (Role.OPERATOR, False)):
         with pytest.raises(BlixardError) as caught:
             await node.call("VmService/ListVms", r.ListVmsRequest(), role=role)
@@ -214,6 +214,36 @@ async def test_locked_out_admin_is_told_how_to_delete_the_policy(node: InProcess
     with pytest.raises(BlixardError) as caught:
         await node.call("VmService/ListVms", r.ListVmsRequest())
     assert str(caught.value).endswith("denied read (ListVms) on vm by policy oops")
+
+
+@pytest.mark.parametrize("action", ["action", 'action in Action::"policy.write"'])
+async def test_policy_that_locks_out_all_admins_is_refused_over_the_network(
+    node: InProcessNode, action: str
+) -> None:
+    text = f"forbid (principal, {action}, resource);"
+    for key, request in (
+        (SET, g.SetPolicyRequest(name="oops", text=text)),
+        ("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=text)),
+    ):
+        with pytest.raises(BlixardError, match="would lock out all administrators"):
+            await node.call(key, request)
+    assert not node.state.policies
+    at_night = text.replace(";", " when { context.hour < 23 };")
+    checked = await node.call("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=at_night))
+    assert not checked.warnings
+
+
+async def test_locked_out_admins_are_named_until_the_last_is_refused(node: InProcessNode) -> None:
+    _, stored = tokens.mint(secrets.token_bytes)
+    token = r.CreateTokenRequest(stored.id, "ci", Role.ADMIN, secret_sha256=stored.secret_sha256)
+    await node.call("TokenService/CreateToken", token)
+    only_ci = 'forbid (principal, action, resource) when { principal.name == "ci" };'
+    (warning,) = (await node.call(SET, g.SetPolicyRequest(name="a", text=only_ci))).warnings
+    assert warning.endswith("change policies: token:ci")
+    the_others = g.SetPolicyRequest(name="b", text=only_ci.replace("when", "unless"))
+    with pytest.raises(BlixardError, match="would lock out all administrators"):
+        await node.call(SET, the_others)
+    assert (await node.call(SET, replace(the_others, name="a"))).changed
 
 
 async def test_policy_that_can_never_match_gives_a_warning(node: InProcessNode) -> None:
@@ -327,7 +357,7 @@ async def test_label_protects_a_vm_only_if_removing_the_label_is_forbidden(
 async def test_policy_applies_on_every_node(node: InProcessNode, tmp_path: Path) -> None:
     async with pair(node, tmp_path / "n2") as both:
         setting = node._call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
-        await both.routers[2].unary(setting)
+        await both.routers[2].unary(replace(setting, principal=node.pipeline.unix_principal(0)))
         for router in both.routers.values():
             with pytest.raises(BlixardError, match="by policy oops"):
                 await router.unary(node._call("VmService/ListVms", r.ListVmsRequest()))

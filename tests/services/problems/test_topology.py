@@ -7,8 +7,10 @@ import dataclasses
 import pytest
 from msgspec.structs import replace
 
+from blixard.model.placement import CordonRecord
 from blixard.model.transport import PathKind
 from blixard.services.problems.rules import find_problems
+from blixard.services.problems.shutdown import shutdown_blockers
 from blixard.services.problems.topology import fault_tolerance
 from tests.services.problems.world import RELAY, World
 
@@ -71,3 +73,12 @@ def test_the_voters_say_nothing_about_the_quorum_of_etcd() -> None:
     facts = dataclasses.replace(world.facts(), uses_etcd=True)
     assert fault_tolerance(facts) is None
     assert not [problem for problem in find_problems(facts) if "quorum" in problem.kind]
+
+
+def test_only_one_of_two_drained_hosts_may_be_shut_down() -> None:
+    world = World()
+    world.put("cordons", "n2", CordonRecord(node="n2"))
+    assert shutdown_blockers(world.facts()) == {"n2": ""}
+    world.put("cordons", "n3", CordonRecord(node="n3"))
+    blockers = shutdown_blockers(world.facts())
+    assert "off together with n3" in blockers["n2"] and "off together with n2" in blockers["n3"]

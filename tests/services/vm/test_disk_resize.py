@@ -40,7 +40,8 @@ async def test_disk_grows_at_once(node: InProcessNode, state: DesiredState) -> N
     dry = await node.apply(disk_mib=64, dry_run=True)
     applied = await node.apply(disk_mib=64)
     assert (dry.before, dry.after, dry.actions) == (applied.before, applied.after, applied.actions)
-    assert (applied.actions, applied.reboot_required) == (("update disk_mib",), False)
+    assert (applied.actions[0], applied.reboot_required) == ("update disk_mib", False)
+    assert applied.actions[1].startswith("grow the root disk from ")
     assert yaml.safe_load(applied.after)["disk_mib"] == 64
     await wait_for_size(node, 64)
     await node.wait("web1", W.RUNNING if state is STARTED else W.STOPPED)

@@ -164,7 +164,8 @@ async def test_vm_is_created_with_new_and_existing_volumes(node: InProcessNode) 
 async def test_volumes_are_attached_grown_and_detached_live(node: InProcessNode) -> None:
     await running(node)
     attached = await node.apply(disks=(DATA,))
-    assert (attached.actions, attached.reboot_required) == (("update disks",), False)
+    assert attached.actions == ("update disks", "create volume data, empty, with 8 MiB")
+    assert not attached.reboot_required
     await updated(node)
     assert disks_of(node) == ["data"]
     before = node.vm("web1").config_revision

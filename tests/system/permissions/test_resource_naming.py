@@ -20,6 +20,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
+from blixard.model.requests.policies import SetPolicyRequest
 from blixard.model.schedule import BackupScheduleSpec, PutSchedule, Retention
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.model.vm_backup import VmBackup
@@ -28,6 +29,7 @@ from blixard.schema.methods import BY_KEY, METHODS, Method, ResourceKind
 from blixard.security.policy import BY_ROLE, Permission
 from blixard.services.authz.actions import command_actions
 from blixard.services.base.resources import resource_of
+from tests.services.access.test_policies import SET, by_unix
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.transport.inproc import InprocTransport
 from tests.support.vm.backups import (
@@ -235,7 +237,7 @@ async def test_a_permit_applies_however_a_backup_is_named(
     env: Environment, role: Role, policy: str
 ) -> None:
     node, backup = env
-    await set_policy(node, policy)
+    await by_unix(node, SET, SetPolicyRequest(name="night", text=policy))
     for name in (NAME, OLD_NAME, ""):
         assert await verify_backups(node, name, backups=(backup.id,), role=role) == {backup.id: ""}
     assert (await delete(node, backup, role=role)).deleted == (backup.id,)

@@ -14,6 +14,7 @@ import { TextField } from "../fields.js";
 import { Icon } from "../icons.js";
 import { Progress } from "../status.js";
 import { Table } from "../table.js";
+import { ConfirmButton } from "./confirm-button.js";
 import { ChangeSection, Equivalents } from "./preview.js";
 import { dryRunCall, TYPING_PAUSE_MS } from "./use-change.js";
 
@@ -83,7 +84,7 @@ async function plan(item, describe) {
 function apply({ method, request, base }, doneText) {
   const send = senderFor(base && new Edit(base));
   return send(method, request).then(
-    () => ({ status: "done", text: doneText }),
+    (/** @type {AnyReply} */ reply) => ({ status: "done", text: [doneText, ...(reply.warnings ?? [])].join("\n") }),
     (error) => ({ status: "failed", text: errorText(asApiError(error)) }),
   );
 }
@@ -142,7 +143,11 @@ export function BulkChangeDialog(props) {
   const outcomes = plans.key === key ? plans.outcomes : new Map();
   const planning = outcomes.size < items.length;
   const planned = items.filter((item) => outcomes.get(item.name)?.status === "planned");
-  const ready = !confirmed && !planning && planned.length > 0 && (!typeToConfirm || typed.trim() === typeToConfirm);
+  const obstacle =
+    (planning && "Waiting for the plan.") ||
+    (!planned.length && "The plan changes no VM.") ||
+    (typeToConfirm && typed.trim() !== typeToConfirm && "The confirmation is missing.");
+  const ready = !confirmed && !obstacle;
   const finished = Boolean(confirmed) && results.size === planned.length;
   const failures = [...results.values()].filter((result) => result.status === "failed").length;
   // A plain effect runs after the next paint, and not at all if the user has closed the dialog by then.
@@ -177,7 +182,7 @@ export function BulkChangeDialog(props) {
     ${
       !finished &&
       html`
-        <${Button} type="submit" kind=${danger ? "danger" : "primary"} busy=${Boolean(confirmed)} disabled=${!ready} data-confirm="">
+        <${ConfirmButton} danger=${danger} busy=${Boolean(confirmed)} obstacle=${obstacle}>
           ${planning || !planned.length ? confirm : `${confirm} ${count(planned.length, "VM")}`}
         <//>
       `

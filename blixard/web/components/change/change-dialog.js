@@ -4,6 +4,7 @@ import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { Button } from "../buttons.js";
 import { Dialog } from "../dialog.js";
 import { FieldErrors, TextField } from "../fields.js";
+import { ConfirmButton, obstacleOf } from "./confirm-button.js";
 import { ChangePlan, callsOf, Equivalents, WarningCount } from "./preview.js";
 import { useChange } from "./use-change.js";
 
@@ -49,9 +50,7 @@ export function ChangeDialog({
   const footer = html`
     <${WarningCount} change=${change} />
     <${Button} onClick=${onClose}>${change.busy && !options.run ? "Close" : dismiss}<//>
-    <${Button} type="submit" kind=${danger ? "danger" : "primary"} busy=${change.busy} disabled=${!ready} data-confirm="">
-      ${confirm}
-    <//>
+    <${ConfirmButton} danger=${danger} busy=${change.busy} obstacle=${obstacleOf(change) || (!ready && "The confirmation is missing.")}>${confirm}<//>
   `;
   return html`
     <${Dialog}

@@ -73,7 +73,8 @@ function useDryRun(preview, send) {
       .then(() => send(preview.method, preview.request, { signal }))
       .then(
         (reply) => signal.aborted || setResult({ key, reply }),
-        (error) => signal.aborted || setResult({ key, error: asApiError(error) }),
+        // During an upgrade, a dry run that is new in this version is refused, although the change itself works.
+        (error) => signal.aborted || setResult(error.field === "dry_run" ? { key } : { key, error: asApiError(error) }),
       );
     return () => controller.abort();
   }, [key]);
@@ -105,18 +106,17 @@ function warningsOf(options, reply) {
  */
 function announce(options, reply, planned) {
   const { success } = options;
-  if (!success) return;
   const operation = reply?.operation?.id;
   const warnings = warningsOf(options, reply);
   const lines = (/** @type {string[]} */ messages) => messages.map((message) => errorText({ message })).join("\n");
-  toast({
+  if (success) toast({
     title: typeof success === "function" ? success(reply) : success,
     message: lines(warnings.filter((warning) => planned.includes(warning))),
     tone: warnings.length ? "warn" : "ok",
     expires: true,
     link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
   });
-  const message = lines(warnings.filter((warning) => !planned.includes(warning)));
+  const message = lines(warnings.filter((warning) => !success || !planned.includes(warning)));
   if (message) toast({ tone: "warn", title: "Warning", message });
 }
 
@@ -168,7 +168,7 @@ export function useChange(options) {
     }
     // The form closes in both cases, because its input is saved. The form for editing the VM offers another attempt.
     if (hostError) toast({ tone: "danger", title: "The change is saved, but was not applied", message: hostError });
-    else announce(options, reply, warnings);
+    announce(hostError ? { ...options, success: undefined } : options, reply, warnings);
     if (!signal.aborted) onDone?.(reply);
     reloadAll();
   };

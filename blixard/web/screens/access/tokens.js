@@ -29,13 +29,7 @@ import { useKnownTenants } from "./tenant-field.js";
 /** @typedef {Schema<"Token"> & {isOwn: boolean}} TokenRow */
 
 const DAY_SECONDS = 86_400;
-const ROLES = {
-  viewer: "list and read resources, but not the output or files of guests",
-  operator: "manage VMs, volumes and images, access guests, and drain hosts",
-  auditor: "read resources, tokens, policies and the audit log",
-  admin: "perform every operation",
-  metrics: "read the Prometheus metrics",
-};
+const ROLES = ["viewer", "operator", "auditor", "admin", "metrics"];
 const LIFETIMES = [
   ...[1, 7, 30, 90, 365].map((days) => ({
     value: `${days * DAY_SECONDS}`,
@@ -125,7 +119,7 @@ function CreateDialog({ onClose }) {
   const ownTenants = useIdentity()?.tenants ?? [];
   const [minted, setMinted] = useState(/** @type {Awaited<ReturnType<typeof mintToken>> | null} */ (null));
   const [name, setName] = useState("");
-  const [role, setRole] = useState(/** @type {keyof typeof ROLES} */ ("viewer"));
+  const [role, setRole] = useState("viewer");
   const [lifetime, setLifetime] = useState(`${90 * DAY_SECONDS}`);
   const [tenantList, setTenantList] = useState(ownTenants.join(", "));
   useEffect(() => void mintToken().then(setMinted), []);
@@ -139,15 +133,14 @@ function CreateDialog({ onClose }) {
   const completed = tenantList.slice(0, tenantList.lastIndexOf(",") + 1);
   const remaining = useKnownTenants().filter((tenant) => !tenants.includes(tenant));
   const suggestions = remaining.map((tenant) => `${completed} ${tenant}`.trim());
-  const scope = tenants.length ? `, within ${tenants.join(" and ")}` : "";
   return html`<${ChangeDialog} kind="token.create" title="Create an API token" confirm="Create"
-    method="TokenService/CreateToken" request=${request} summary=${`Anyone who has this token can ${ROLES[role]}${scope}.`}
+    method="TokenService/CreateToken" request=${request} dryRun
     onDone=${() => openDialog(SecretDialog, { name, text: minted?.text ?? "" })} onClose=${onClose}>
     <${TextField} label="Name" name="name" required value=${name} onChange=${setName}
       hint="Policies and the audit log identify the token by this name." />
     <div class="form-row">
       <${SelectField} label="Role" name="role" value=${role} onChange=${setRole}
-        options=${Object.keys(ROLES).map((value) => ({ value, label: words(value) }))} />
+        options=${ROLES.map((value) => ({ value, label: words(value) }))} />
       <${SelectField} label="Expires after" name="ttl_seconds" options=${LIFETIMES} value=${lifetime} onChange=${setLifetime} />
     </div>
     <${TextField} label="Tenants" name="tenants" placeholder="All tenants" value=${tenantList} onChange=${setTenantList} suggestions=${suggestions}

@@ -103,9 +103,9 @@ export function UncordonDialog({ node, onClose }) {
     success=${`Uncordoned ${node.name}`} onClose=${onClose} />`;
 }
 
-/** @param {HostDialogProps & {which?: string}} props */
-export function ReturnDialog({ node, which: initialWhich = "all", onClose }) {
-  const [which, setWhich] = useState(initialWhich);
+/** @param {HostDialogProps} props */
+export function ReturnDialog({ node, onClose }) {
+  const [which, setWhich] = useState("all");
   return html`<${ChangeDialog} kind="host.return" title=${`Return VMs to ${node.name}`} confirm="Return VMs" dryRun
     method="NodeService/ReturnVms" request=${{ name: node.name, which, uncordon: true }}
     success=${`Returning VMs to ${node.name}`} onClose=${onClose}>

@@ -83,23 +83,16 @@ function Faults({ node }) {
 }
 
 /**
- * Says whether the quorum and the maintenance lock allow the shutdown of a drained host.
+ * Shows the daemon's verdict on the shutdown of a drained host.
  * @param {{name: string, isOff: boolean, lock?: Schema<"MaintenanceLock"> | null}} props
  */
 function ShutdownAdvice({ name, isOff, lock }) {
   const { data, error } = useProblems();
-  const unreachable = useMembers().filter((member) => member.votes && member.state === "unreachable");
-  const tolerance = error ? undefined : data?.fault_tolerance;
-  if (isOff) return "No VM runs here.";
-  const isLocked = lock ? !lock.nodes.includes(name) : data?.problems.some(({ kind }) => kind === "maintenance_lock");
-  if (isLocked)
-    return html`No VM runs here, but <strong>ask the owner of the maintenance lock before you shut this host down.</strong>`;
-  if (!tolerance) return "No VM runs here. Before you shut the host down, check that the quorum does not need it.";
+  const blocker = error ? undefined : data?.shutdown_blockers[name];
+  if (isOff || blocker === undefined) return "No VM runs here.";
+  if (blocker) return html`No VM runs here, but <strong>${blocker}.</strong>`;
   const reminder = lock ? "" : " Acquire the maintenance lock first, so that no other host goes down meanwhile.";
-  if (!tolerance.critical_nodes.includes(name)) return `No VM runs here, so you can shut the host down.${reminder}`;
-  const wait =
-    unreachable.length > 0 && ` Wait for ${unreachable.map((member) => member.name).join(" and ")} to return.`;
-  return html`No VM runs here, but <strong>the cluster loses its quorum if you shut this host down.</strong>${wait}`;
+  return `No VM runs here, so you can shut the host down.${reminder}`;
 }
 
 /**

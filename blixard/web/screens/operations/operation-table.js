@@ -18,7 +18,7 @@ export function CancelButton({ operation, small }) {
       aria-label=${`Cancel: ${titleOf(operation)}`}
       onClick=${() => openDialog(CancelDialog, { operation })}
     >
-      Cancel
+      ${operation.cancelling ? "Cancelling…" : "Cancel"}
     <//>
   `;
 }

@@ -37,7 +37,7 @@ export function actionsOf(vm) {
   /** @type {(label: string, icon: string, needs: Method, dialog: typeof StartDialog, danger?: boolean) => MenuAction} */
   const opens = (label, icon, needs, dialog, danger) => ({
     ...{ label, icon, needs, danger },
-    disabled: state === "deleting" && dialog !== FailoverDialog,
+    disabled: state === "deleting" && dialog !== FailoverDialog && "The VM is being deleted",
     onSelect: () => openDialog(dialog, { vm }),
   });
   /** @type {(label: string, icon: string, needs: Method, target: string) => MenuAction} */

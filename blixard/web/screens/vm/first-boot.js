@@ -7,11 +7,6 @@ import { html } from "../../lib/html.js";
 import { ParsedField } from "./form-fields.js";
 import { parseList, parseSshKeys } from "./form-request.js";
 
-const MODES = [
-  { value: "account", label: "User account" },
-  { value: "user-data", label: "User-data" },
-];
-
 /**
  * Lets the node generate the user-data, so that the equivalent task and command produce the same bytes.
  * @param {RequestOf<"VmService/BuildUserData"> | null} request
@@ -39,11 +34,12 @@ export function useFirstBoot(name, nics) {
   const [password, setPassword] = useState("");
   const [keys, setKeys] = useState(/** @type {string[]} */ ([]));
   const [packages, setPackages] = useState(/** @type {string[]} */ ([]));
-  const [text, setText] = useState("");
+  // Until it is edited, the text is the account's user-data, so that choosing the other tab drops no key.
+  const [text, setText] = useState(/** @type {string | null} */ (null));
   const values = { user, password, ssh_keys: keys.join("\n") };
-  const hasAccount = mode === "account" && (Object.values(values).some(Boolean) || packages.length > 0);
+  const hasAccount = text === null && (Object.values(values).some(Boolean) || packages.length > 0);
   const { userData, error } = useGeneratedUserData(
-    name && hasAccount ? { salt_source: name, ...values, packages } : null,
+    hasAccount ? { salt_source: name, ...values, packages } : null,
   );
   const accountFields = html`
     <${FieldErrors.Provider} value=${error}>
@@ -95,12 +91,22 @@ export function useFirstBoot(name, nics) {
       mono
       placeholder="#cloud-config"
       hint="Stored encrypted, and never shown again. The task and the command read it from the file user-data.yaml."
-      value=${text}
+      value=${text ?? userData ?? ""}
       onChange=${setText}
     />
   `;
+  const modes = [
+    { value: "account", label: "User account", disabled: Boolean(text) },
+    { value: "user-data", label: "User-data" },
+  ];
+  /** @param {string} next */
+  const choose = (next) => {
+    setMode(next);
+    setText(null);
+  };
   const fields = html`
-    <${Segmented} label="Configure the guest with" hideLabel options=${MODES} value=${mode} onChange=${setMode} />
+    <${Segmented} label="Configure the guest with" hideLabel options=${modes} value=${mode} onChange=${choose}
+      hint=${text && "To return to the account's fields, clear the text."} />
     ${mode === "account" ? accountFields : textField}
   `;
   /** @param {Children} settings The fields that are not part of the user-data. */
@@ -116,7 +122,7 @@ export function useFirstBoot(name, nics) {
     section,
     fields,
     problem: error && html`<${Notice} tone="danger" title="This change would fail">${errorText(error)}<//>`,
-    userData: mode === "account" ? userData : text,
+    userData: text ?? userData,
     account: hasAccount ? { user, ssh_keys: keys, packages, hasPassword: Boolean(password) } : undefined,
   };
 }

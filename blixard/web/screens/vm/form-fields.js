@@ -103,7 +103,7 @@ export function Rows({ noun, items, blank, keepOne, onChange, children }) {
     (item, index) => html`
       <div key=${keys.current[index]} class="vm-row" role="group" aria-label="${noun} ${index + 1}">
         <div class="form-row grow">${children(item, index, (next) => onChange(items.with(index, next)))}</div>
-        <${IconButton} icon="close" label="Remove ${noun} ${index + 1}" disabled=${keepOne && items.length === 1} onClick=${() => remove(index)} />
+        ${(!keepOne || items.length > 1) && html`<${IconButton} icon="close" label="Remove ${noun} ${index + 1}" onClick=${() => remove(index)} />`}
       </div>
     `,
   );
@@ -183,19 +183,26 @@ const VOLUME_BUSES = [
   { value: "scsi", label: "SCSI" },
 ];
 
-/** @param {{disks: Schema<"DiskSpec">[], volumes: string[], onChange: (disks: Schema<"DiskSpec">[]) => void}} props */
+/** @param {{disks: Schema<"DiskSpec">[], volumes: Schema<"Volume">[], onChange: (disks: Schema<"DiskSpec">[]) => void}} props */
 export function VolumeRows({ disks, volumes, onChange }) {
+  /**
+   * The size of the former volume must not grow another volume, or create a mistyped one.
+   * @param {Schema<"DiskSpec">} disk
+   */
+  const sizeAfterRename = ({ volume, size_mib }) =>
+    volumes.some((former) => former.name === volume && former.attached_to) ? 0 : size_mib;
   /** @type {(disk: Schema<"DiskSpec">, index: number, change: (disk: Schema<"DiskSpec">) => void) => Children} */
   const fields = (disk, index, change) => html`
     <${TextField}
       label="Volume"
       name="spec.disks[${index}].volume"
       required
-      suggestions=${volumes}
+      suggestions=${volumes.filter((volume) => !volume.attached_to).map((volume) => volume.name)}
       value=${disk.volume}
-      onChange=${(/** @type {string} */ volume) => change({ ...disk, volume })}
+      onChange=${(/** @type {string} */ volume) => change({ ...disk, volume, size_mib: sizeAfterRename(disk) })}
     />
     <${SizeField}
+      key=${disk.volume}
       label="Size"
       name="spec.disks[${index}].size_mib"
       placeholder="Unchanged"

@@ -156,7 +156,7 @@ export function ResourcesSection(props) {
         <${PoolField} hint="For the root disk and new volumes. A change moves the root disk." ...${bind(props, "pool", "")} />
         <${VolumeRows}
           disks=${draft.disks ?? []}
-          volumes=${volumes.filter((volume) => !volume.attached_to).map((volume) => volume.name)}
+          volumes=${volumes}
           onChange=${(/** @type {Schema<"DiskSpec">[]} */ disks) => set({ disks })}
         />
       </div>

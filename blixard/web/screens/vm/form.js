@@ -1,5 +1,6 @@
+import { useRef } from "preact/hooks";
 import { navigate } from "../../app/router.js";
-import { Button, Card, ChangePreview, FieldErrors } from "../../components/index.js";
+import { Button, Card, ChangePreview, ConfirmButton, FieldErrors, obstacleOf, useInvalidField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { loadStyles } from "../../lib/styles.js";
@@ -16,21 +17,23 @@ await loadStyles(new URL("./vm.css", import.meta.url));
  */
 export function VmForm({ change, confirm, cancel, children }) {
   const guard = useLeaveGuard({ changed: Boolean(change.options.request), submitted: change.busy });
+  const form = useRef(null);
+  const invalid = useInvalidField(form);
   /** @param {Event} event */
   const submit = (event) => {
     event.preventDefault();
     change.submit();
   };
   return html`
-    <form class="vm-form" onSubmit=${submit} onInput=${guard.onInput}>
+    <form class="vm-form" ref=${form} onSubmit=${submit} onInput=${guard.onInput}>
       <${FieldErrors.Provider} value=${change.error}>
         <fieldset class="stack" disabled=${change.busy}>${children}</fieldset>
       <//>
       <${Card} class="vm-form-preview">
-        <${ChangePreview} change=${change} />
+        ${invalid ? html`<p class="muted">The plan and the task appear when all fields are valid.</p>` : html`<${ChangePreview} change=${change} />`}
         <div class="row end vm-form-buttons">
           <${Button} onClick=${() => navigate(cancel)}>Cancel<//>
-          <${Button} type="submit" kind="primary" busy=${change.busy} disabled=${!change.ready} data-confirm="">${confirm}<//>
+          <${ConfirmButton} busy=${change.busy} obstacle=${obstacleOf(change)}>${confirm}<//>
         </div>
       <//>
     </form>

@@ -41,7 +41,8 @@ function rebuildRunning(request) {
 export function RebuildDialog({ vm: { name, state, image: current }, onClose }) {
   const [image, setImage] = useState("");
   const images = useCall("VmImageService/ListVmImages", {}).data?.images ?? [];
-  const others = images.map((other) => `${other.name}:${other.version}`).filter((key) => key !== current);
+  const disks = images.filter(({ is_iso }) => !is_iso);
+  const others = disks.map((other) => `${other.name}:${other.version}`).filter((key) => key !== current);
   const request = image ? { name, image } : null;
   const restarts = !["stopped", "stopping", "failed"].includes(state);
   return html`<${ChangeDialog} kind="vm.rebuild" title=${`Rebuild ${name}`} confirm="Rebuild" danger dryRun

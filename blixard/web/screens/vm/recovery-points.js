@@ -62,7 +62,7 @@ function actionsFor({ kind, id, store, at_ms }, vm, oldDisks) {
       label: "Return to this disk",
       icon: "replica",
       needs: "VmService/RecoverVm",
-      disabled: disk.paths.length === 0,
+      disabled: disk.paths.length === 0 && "Its host has reported no files",
       onSelect: () => openDialog(ReturnDialog, { disk, name: vm.name }),
     },
     {

@@ -102,7 +102,7 @@ function DeleteSnapshotDialog({ vm: { name }, snapshot, onClose }) {
 export function Snapshots({ vm, row, allows }) {
   /** @param {Snapshot} snapshot */
   const menu = (snapshot) => {
-    const disabled = snapshot.state !== "ready";
+    const disabled = snapshot.state !== "ready" && "The snapshot is not ready";
     const props = { vm: row, snapshot };
     const items = [
       allows("VmService/RevertVmSnapshot") && {

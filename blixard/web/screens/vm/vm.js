@@ -68,7 +68,7 @@ const TABS = [
 
 /** @param {{action: MenuAction, kind?: "primary", small?: boolean, class?: string}} props */
 function ActionButton({ action: { label, icon, href: target, onSelect, disabled }, ...props }) {
-  return html`<${Button} icon=${icon} href=${target} onClick=${onSelect} disabled=${disabled} ...${props}>${label}<//>`;
+  return html`<${Button} icon=${icon} href=${target} onClick=${onSelect} disabled=${Boolean(disabled)} ...${props}>${label}<//>`;
 }
 
 /**

@@ -206,7 +206,7 @@ export function BulkActions({ selection: { vms, clear } }) {
   const disabled = vms.length > MAX_SELECTED;
   const items = ACTIONS.map(({ dialog, ...action }) => ({
     ...action,
-    disabled,
+    disabled: disabled && "Too many VMs",
     onSelect: () => openDialog(dialog, { vms, onDone: clear }),
   }));
   const buttons = items.map(

@@ -60,7 +60,7 @@ function actions(vm) {
       label: "Undelete",
       icon: "restore",
       needs: UNDELETE,
-      disabled: vm.state !== "retained",
+      disabled: vm.state !== "retained" && "The deletion has not finished",
       onSelect: () => openDialog(UndeleteDialog, { vm }),
     },
     { label: "Purge", icon: "delete", needs: PURGE, danger: true, onSelect: () => openDialog(PurgeDialog, { vm }) },

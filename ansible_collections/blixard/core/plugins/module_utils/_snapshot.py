@@ -51,6 +51,8 @@ def ensure(client, params, check_mode):
         "snapshot": reply["snapshot"] or (found if params["state"] != "absent" else None),
         "vm": reply["vm"],
     }
+    if reply.get("warnings"):
+        result["warnings"] = reply["warnings"]
     if params["wait"] and not check_mode and _is_in_progress(reply):
         try:
             waited = _wait(client, params)

@@ -215,7 +215,7 @@ def _wait_updated(client, params, fields, result):
             waited = _wait(client, dict(params, wait_for_console=None), ["updated"])
         except ApiError as error:
             # A guest that is slow to release a volume causes only the warning of `_wait_detached`.
-            only_disks = error.code == "deadline_exceeded" and result["actions"] == ["update disks"]
+            only_disks = error.code == "deadline_exceeded" and _own_actions(result) == ["update disks"]
             if only_disks and _holds_removed_volume(client, result["vm"]):
                 return
             raise
@@ -587,10 +587,14 @@ def _restart_note(fields):
     return subject + " takes effect at the next start"
 
 
+def _own_actions(reply):
+    """Return the actions without those that only describe what happens to a disk."""
+    return [action for action in reply["actions"] if not action.startswith(("move volume ", "create volume ", "grow "))]
+
+
 def _summarize_actions(state, reply):
     """Summarize the daemon's actions as past participles, such as "updated and started"."""
-    actions = [action for action in reply["actions"] if not action.startswith("move volume ")]
-    words = [re.split(r"\W", action, maxsplit=1)[0].lower() for action in actions]
+    words = [re.split(r"\W", action, maxsplit=1)[0].lower() for action in _own_actions(reply)]
     done = [_PAST_PARTICIPLES[word] for word in dict.fromkeys(words) if word in _PAST_PARTICIPLES]
     if "started" in done and "created" in done:
         done.remove("created")
