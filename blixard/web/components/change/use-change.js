@@ -109,13 +109,14 @@ function announce(options, reply, planned) {
   const operation = reply?.operation?.id;
   const warnings = warningsOf(options, reply);
   const lines = (/** @type {string[]} */ messages) => messages.map((message) => errorText({ message })).join("\n");
-  if (success) toast({
-    title: typeof success === "function" ? success(reply) : success,
-    message: lines(warnings.filter((warning) => planned.includes(warning))),
-    tone: warnings.length ? "warn" : "ok",
-    expires: true,
-    link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
-  });
+  if (success)
+    toast({
+      title: typeof success === "function" ? success(reply) : success,
+      message: lines(warnings.filter((warning) => planned.includes(warning))),
+      tone: warnings.length ? "warn" : "ok",
+      expires: true,
+      link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
+    });
   const message = lines(warnings.filter((warning) => !success || !planned.includes(warning)));
   if (message) toast({ tone: "warn", title: "Warning", message });
 }

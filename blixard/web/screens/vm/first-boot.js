@@ -38,9 +38,7 @@ export function useFirstBoot(name, nics) {
   const [text, setText] = useState(/** @type {string | null} */ (null));
   const values = { user, password, ssh_keys: keys.join("\n") };
   const hasAccount = text === null && (Object.values(values).some(Boolean) || packages.length > 0);
-  const { userData, error } = useGeneratedUserData(
-    hasAccount ? { salt_source: name, ...values, packages } : null,
-  );
+  const { userData, error } = useGeneratedUserData(hasAccount ? { salt_source: name, ...values, packages } : null);
   const accountFields = html`
     <${FieldErrors.Provider} value=${error}>
       <div class="form-row">

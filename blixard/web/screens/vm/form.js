@@ -1,6 +1,14 @@
 import { useRef } from "preact/hooks";
 import { navigate } from "../../app/router.js";
-import { Button, Card, ChangePreview, ConfirmButton, FieldErrors, obstacleOf, useInvalidField } from "../../components/index.js";
+import {
+  Button,
+  Card,
+  ChangePreview,
+  ConfirmButton,
+  FieldErrors,
+  obstacleOf,
+  useInvalidField,
+} from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { loadStyles } from "../../lib/styles.js";
