@@ -16,7 +16,8 @@ def revert_warnings(vm: VmRecord, snapshot: SnapshotRecord, power: Power) -> Ite
     :param power: the power state after the revert.
     """
     if power is Power.STOPPED:
-        if vm.power is not Power.STOPPED:
+        # With a snapshot that has memory, the caller has asked for the power-off.
+        if vm.power is not Power.STOPPED and not snapshot.memory:
             yield f"the revert powers VM {vm.name} off"
         return
     if vm.power is Power.STOPPED:
