@@ -85,6 +85,7 @@ class NotificationTarget(Value, frozen=True):
     failures: int = 0
     error: str = ""
     delivered_at_ms: int = 0
+    revision: int = 0
 
 
 class EventType(StrEnum):

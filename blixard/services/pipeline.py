@@ -44,6 +44,7 @@ from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext, ScopedNodeContext
 from blixard.services.base.ownership import check_owner
 from blixard.services.base.resources import SUBJECT_FIELD, named_records
+from blixard.services.base.revisions import check_expectation
 from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.problems.service import ProblemService
@@ -133,6 +134,9 @@ class Pipeline:
         await self._linearize(call)
         context.reauthorize()
         record_cross_tenant_access(self._node_ctx, call, context.node_ctx.state)
+        if getattr(call.request, "dry_run", False):
+            # A plan for a resource that the caller does not expect fails for misleading reasons.
+            check_expectation(context.call.request, context.node_ctx.state)
         async with self._shutdown_scope(call):
             reply = await self._handlers[call.method.key](context, context.call.request)
         assert isinstance(reply, call.method.reply)

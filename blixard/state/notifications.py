@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
@@ -33,7 +34,10 @@ def put_target(
 ) -> RuleResult:
     """Store a target. New settings have no failures."""
     target, targets = body.target, state.notifications.targets
-    if (old := targets.get(target.spec.name)) is not None:
+    old = targets.get(target.spec.name)
+    if body.before is not UNSET and body.before != (old.revision if old else None):
+        raise Refused(Code.CONFLICT, f"target {target.spec.name} was changed concurrently")
+    if old is not None:
         target = replace(
             target, delivered_at_ms=old.delivered_at_ms, dropped_events=old.dropped_events
         )

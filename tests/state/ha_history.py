@@ -218,6 +218,7 @@ def _waits(log: Log) -> None:
 
 def _reservation_and_crash(log: Log) -> None:
     log.accept(c.SetPlacementRules(rules=PlacementRules()))
+    log.refuse(c.SetPlacementRules(rules=PlacementRules(), before=PlacementRules(cpus_per_mille=1)))
     log.refuse(c.CreateVm(vm=_vm(log, "crasher", "h2", 2048)))
     log.accept(c.CreateVm(vm=_vm(log, "crasher", "h2", 64)))
     for vm_state in (VmState.RUNNING, VmState.FAILED):

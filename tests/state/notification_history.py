@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from blixard.model.notification import Event, EventType, NotificationTargetSpec, TargetType
 from blixard.model.problem import Problem, Severity
 from blixard.model.replicated import notifications as n
@@ -34,3 +36,6 @@ def append_notification_commands(entries: list[bytes]) -> None:
         n.DropNotificationTarget("pager"),
     ):
         log.accept(body)
+    log.refuse(replace(put_target("all"), before=None))
+    log.refuse(replace(put_target("all"), before="outdated"))
+    log.accept(replace(put_target("all"), before="r"))

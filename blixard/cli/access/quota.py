@@ -73,6 +73,7 @@ async def set_(
         replace(quota.limits, **changes),
         backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
         extra_limits=replace(quota.extra_limits, **extra_changes) if extra_changes else None,
+        expect_revision=quota.revision,
     )
     session.show_result(
         reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}"

@@ -99,13 +99,18 @@ class AccessCalls(Calls):
         """List the authorization policies: the built-in policies first, then custom policies."""
         return (await self._unary(g.ListPoliciesRequest(), g.ListPoliciesReply)).policies
 
-    async def set_policy(self, name: str, text: str, *, expect_revision: int = 0) -> g.PolicyReply:
+    async def set_policy(
+        self, name: str, text: str, *, expect_revision: int = 0, create_only: bool = False
+    ) -> g.PolicyReply:
         """Store Cedar policies under a name.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param create_only: fail with ALREADY_EXISTS if the policy exists.
         :raises BlixardError: with the reason, if the policies are rejected.
         """
-        return await self._unary(g.SetPolicyRequest(name, text, expect_revision), g.PolicyReply)
+        return await self._unary(
+            g.SetPolicyRequest(name, text, expect_revision, create_only=create_only), g.PolicyReply
+        )
 
     async def delete_policy(self, name: str) -> None:
         """Delete the policies stored under a name."""
@@ -142,15 +147,17 @@ class AccessCalls(Calls):
         backup_limits: BackupAmounts | None = None,
         extra_limits: ExtraAmounts | None = None,
         expect_revision: int = 0,
+        create_only: bool = False,
     ) -> g.TenantQuotaReply:
         """Replace a tenant's limits, where 0 means unlimited.
 
         Without `backup_limits` or `extra_limits`, those limits are unchanged.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param create_only: fail with ALREADY_EXISTS if the tenant's own quota exists.
         """
         request = g.SetTenantQuotaRequest(
-            tenant, limits, backup_limits, expect_revision, extra_limits
+            tenant, limits, backup_limits, expect_revision, extra_limits, create_only=create_only
         )
         return await self._unary(request, g.TenantQuotaReply)
 

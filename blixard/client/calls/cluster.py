@@ -70,14 +70,18 @@ class ClusterCalls(Calls):
         return await self._unary(r.GetPlacementRulesRequest(), r.PlacementRulesReply)
 
     async def set_placement_rules(
-        self, rules: PlacementRules, update_mask: Sequence[str]
+        self, rules: PlacementRules, update_mask: Sequence[str], *, expect_revision: int = 0
     ) -> r.PlacementRulesReply:
         """Change the placement rules that `update_mask` names.
 
         Setting a limit also sets `enforced`, so that VMs that exceed the limits are refused. To
         prevent that, name `enforced` in `update_mask` and set it to False.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
-        request = r.SetPlacementRulesRequest(rules=rules, update_mask=tuple(update_mask))
+        request = r.SetPlacementRulesRequest(
+            rules=rules, update_mask=tuple(update_mask), expect_revision=expect_revision
+        )
         return await self._unary(request, r.PlacementRulesReply)
 
     async def audit_events(

@@ -14,9 +14,17 @@ class DeletedVmCalls(Calls):
         """Return how long deleted VMs can be undeleted."""
         return await self._unary(r.GetVmRetentionRequest(), r.VmRetentionReply)
 
-    async def set_vm_retention(self, seconds: int) -> r.VmRetentionReply:
-        """Set the retention of the VMs that are deleted from now on. 0 turns retention off."""
-        return await self._unary(r.SetVmRetentionRequest(seconds=seconds), r.VmRetentionReply)
+    async def set_vm_retention(
+        self, seconds: int, *, expect_revision: int = 0
+    ) -> r.VmRetentionReply:
+        """Set the retention of the VMs that are deleted from now on. 0 turns retention off.
+
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        """
+        return await self._unary(
+            r.SetVmRetentionRequest(seconds=seconds, expect_revision=expect_revision),
+            r.VmRetentionReply,
+        )
 
     async def deleted_vms(
         self, name: str = "", *, node: str = "", tenant: str = ""

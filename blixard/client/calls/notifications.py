@@ -24,10 +24,15 @@ class NotificationCalls(Calls):
         headers: Mapping[str, str] | None = None,
         routing_key: str = "",
         dry_run: bool = False,
+        create_only: bool = False,
+        expect_revision: int = 0,
     ) -> r.NotificationTargetReply:
         """Create a notification target, or replace all of its settings.
 
         Omitted secrets are kept if the settings of the connection stay the same.
+
+        :param create_only: fail with ALREADY_EXISTS if the target exists.
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.SetNotificationTargetRequest(
             spec=spec,
@@ -36,6 +41,8 @@ class NotificationCalls(Calls):
             headers=dict(headers or {}),
             dry_run=dry_run,
             routing_key=routing_key,
+            create_only=create_only,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.NotificationTargetReply)
 

@@ -24,6 +24,7 @@ class OffsiteCalls(Calls):
         dry_run: bool = False,
         expect_revision: int = 0,
         allow_unencrypted: bool = False,
+        create_only: bool = False,
     ) -> r.OffsiteCopyReply:
         """Create an off-site copy, or update the copy of that name.
 
@@ -31,6 +32,7 @@ class OffsiteCalls(Calls):
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         :param allow_unencrypted: accept a new copy of a store that is not encrypted.
+        :param create_only: fail with ALREADY_EXISTS if the copy exists.
         """
         request = r.SetOffsiteCopyRequest(
             spec=spec,
@@ -38,6 +40,7 @@ class OffsiteCalls(Calls):
             dry_run=dry_run,
             expect_revision=expect_revision,
             allow_unencrypted=allow_unencrypted,
+            create_only=create_only,
         )
         return await self._unary(request, r.OffsiteCopyReply)
 

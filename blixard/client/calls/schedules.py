@@ -23,12 +23,14 @@ class ScheduleCalls(Calls):
         tenant: str = "",
         dry_run: bool = False,
         expect_revision: int = 0,
+        create_only: bool = False,
     ) -> r.BackupScheduleReply:
         """Create a backup schedule, or update the schedule of that name.
 
         An update changes the fields in `update_mask`, or all fields if it is empty.
 
         :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
+        :param create_only: fail with ALREADY_EXISTS if the schedule exists.
         """
         request = r.SetBackupScheduleRequest(
             spec=spec,
@@ -36,6 +38,7 @@ class ScheduleCalls(Calls):
             tenant=tenant,
             dry_run=dry_run,
             expect_revision=expect_revision,
+            create_only=create_only,
         )
         return await self._unary(request, r.BackupScheduleReply)
 

@@ -135,6 +135,7 @@ class VmCalls(Calls):
         selector: Mapping[str, str] | None = None,
         allow_unprotected: bool = False,
         first_boot_only: bool = False,
+        create_only: bool = False,
     ) -> r.ApplyVmReply:
         """Bring a VM to the declared state by creating, updating or deleting it.
 
@@ -151,6 +152,7 @@ class VmCalls(Calls):
         :param selector: fail if the VM exists and has one of these labels with another value.
         :param allow_unprotected: turn high availability on even if the VM cannot fail over.
         :param first_boot_only: leave the SSH keys and the password of a booted guest unchanged.
+        :param create_only: fail with ALREADY_EXISTS if the VM exists.
         """
         request = r.ApplyVmRequest(
             first_boot_only=first_boot_only,
@@ -173,6 +175,7 @@ class VmCalls(Calls):
             remove_labels=tuple(remove_labels),
             selector=dict(selector or {}),
             allow_unprotected=allow_unprotected,
+            create_only=create_only,
         )
         time_limit = self._timeout + stop_timeout_seconds
         return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)

@@ -59,6 +59,8 @@ class VolumeCalls(Calls):
         pool: str = "",
         deletion_protection: bool | None = None,
         node: str = "",
+        create_only: bool = False,
+        expect_revision: int = 0,
     ) -> r.ApplyVolumeReply:
         """Bring a volume to the declared state. `dry_run` only reports what would change.
 
@@ -66,6 +68,8 @@ class VolumeCalls(Calls):
             different pool moves the volume, and '' leaves the volume where it is.
         :param deletion_protection: None leaves the protection unchanged.
         :param node: the node of a new or detached volume. Naming another node moves the volume.
+        :param create_only: fail with ALREADY_EXISTS if the volume exists.
+        :param expect_revision: if not 0, fail with CONFLICT unless this is the current revision.
         """
         request = r.ApplyVolumeRequest(
             name=name,
@@ -76,6 +80,8 @@ class VolumeCalls(Calls):
             pool=pool,
             deletion_protection=_PROTECTION[deletion_protection],
             node=node,
+            create_only=create_only,
+            expect_revision=expect_revision,
         )
         return await self._unary(request, r.ApplyVolumeReply)
 

@@ -497,7 +497,7 @@ class PutPolicy(Value, frozen=True, tag="put_policy"):
     """Creates or replaces a named authorization policy."""
 
     policy: PolicyRecord
-    before: str | UnsetType = UNSET  # if set, the text that the policy must still have
+    before: str | UnsetType | None = UNSET  # if set, the text that is still stored; None: no policy
 
 
 class DropPolicy(Value, frozen=True, tag="drop_policy"):
@@ -673,6 +673,7 @@ class SetPlacementRules(Value, frozen=True, tag="set_placement_rules"):
 
     rules: PlacementRules
     balancing_author: bytes | UnsetType = UNSET
+    before: PlacementRules | UnsetType = UNSET  # if set, the rules that must still be stored
 
 
 class ReportRoom(Value, frozen=True, tag="report_room"):

@@ -34,6 +34,7 @@ class SetVmRetention(Value, frozen=True, tag="set_vm_retention"):
     """Sets how long VMs that are deleted from now on are retained. 0 turns retention off."""
 
     seconds: int
+    before: int | UnsetType = UNSET  # if set, the retention that must still be stored
 
 
 class RetainVm(Value, frozen=True, tag="retain_vm"):

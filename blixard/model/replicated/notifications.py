@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.notification import Event, NotificationTargetSpec
 from blixard.model.problem import Problem
@@ -90,6 +92,7 @@ class PutNotificationTarget(Value, frozen=True, tag="put_notification_target"):
     """Creates a target or replaces its settings. Pending events stay in the queue."""
 
     target: TargetRecord
+    before: str | UnsetType | None = UNSET  # if set, the revision that is stored; None: no target
 
 
 class DropNotificationTarget(Value, frozen=True, tag="drop_notification_target"):

@@ -64,8 +64,10 @@ class SetVmRetentionRequest(Value, frozen=True):
     """`seconds` applies to later deletions. 0 turns retention off."""
 
     seconds: int = 0
+    expect_revision: int = 0
 
 
 class VmRetentionReply(Value, frozen=True):
     seconds: int = 0
     changed: bool = False
+    revision: int = 0

@@ -19,6 +19,8 @@ class SetNotificationTargetRequest(Value, frozen=True):
     headers: dict[str, str] = {}
     dry_run: bool = False
     routing_key: str = ""
+    create_only: bool = False
+    expect_revision: int = 0
 
     def __repr__(self) -> str:
         return f"SetNotificationTargetRequest(spec={self.spec!r})"

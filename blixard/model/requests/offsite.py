@@ -14,6 +14,7 @@ class SetOffsiteCopyRequest(Value, frozen=True):
     dry_run: bool = False
     expect_revision: int = 0
     allow_unencrypted: bool = False
+    create_only: bool = False
 
 
 class StartOffsiteCopyRequest(Value, frozen=True):

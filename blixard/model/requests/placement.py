@@ -24,12 +24,14 @@ class SetPlacementRulesRequest(Value, frozen=True):
 
     rules: PlacementRules = PlacementRules()
     update_mask: tuple[str, ...] = ()
+    expect_revision: int = 0
 
 
 class PlacementRulesReply(Value, frozen=True):
     rules: PlacementRules = PlacementRules()
     changed: bool = False
     warnings: tuple[str, ...] = ()
+    revision: int = 0
 
 
 class CordonNodeRequest(Value, frozen=True):
@@ -117,6 +119,7 @@ class BalancingStatusReply(Value, frozen=True):
     evaluation: LoadEvaluation = LoadEvaluation()
     moves_last_hour: int = 0
     migrations: tuple[BalancingMigration, ...] = ()
+    revision: int = 0
 
 
 class PlanReply(Value, frozen=True):

@@ -27,6 +27,7 @@ class SetPolicyRequest(Value, frozen=True):
     name: str = ""
     text: str = ""
     expect_revision: int = 0
+    create_only: bool = False
 
 
 class DeletePolicyRequest(Value, frozen=True):
@@ -63,6 +64,7 @@ class SetTenantQuotaRequest(Value, frozen=True):
     backup_limits: BackupAmounts | None = None
     expect_revision: int = 0
     extra_limits: ExtraAmounts | None = None
+    create_only: bool = False
 
 
 class GetTenantQuotaRequest(Value, frozen=True):

@@ -19,6 +19,7 @@ class SetBackupScheduleRequest(Value, frozen=True):
     tenant: str = ""
     dry_run: bool = False
     expect_revision: int = 0
+    create_only: bool = False
 
 
 class GetBackupScheduleRequest(Value, frozen=True):

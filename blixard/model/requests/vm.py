@@ -92,6 +92,7 @@ class ApplyVmRequest(Value, frozen=True):
     backups_from: str = ""
     allow_unprotected: bool = False
     first_boot_only: bool = False
+    create_only: bool = False
 
 
 class ApplyVmReply(Value, frozen=True):

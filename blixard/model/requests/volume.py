@@ -37,6 +37,8 @@ class ApplyVolumeRequest(Value, frozen=True):
     pool: str = ""
     deletion_protection: DeletionProtection | None = None
     node: str = ""
+    create_only: bool = False
+    expect_revision: int = 0
 
 
 class ApplyVolumeReply(Value, frozen=True):

@@ -55,7 +55,8 @@ class PolicyService:
         def decide(state: ClusterState) -> Decision:
             old = state.policies.get(request.name)
             same = old is not None and old.text == request.text
-            before = old.text if old and request.expect_revision else UNSET
+            has_expectation = request.create_only or request.expect_revision
+            before = (old.text if old else None) if has_expectation else UNSET
             return Decision(body=None if same else c.PutPolicy(policy=record, before=before))
 
         outcome = await ctx.commit(decide)
@@ -95,7 +96,8 @@ class QuotaService:
             if extra_limits != ExtraAmounts():
                 quota = replace(quota, extra_limits=extra_limits)
             old = state.quotas.get(request.tenant)
-            body = c.PutQuota(quota=quota, before=old if request.expect_revision else UNSET)
+            has_expectation = request.create_only or request.expect_revision
+            body = c.PutQuota(quota=quota, before=old if has_expectation else UNSET)
             return Decision(body=None if old == quota else body)
 
         outcome = await ctx.commit(decide)

@@ -30,7 +30,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ownership import check_owner
 from blixard.services.base.reserved_names import check_reserved_names
 from blixard.services.base.resources import default_tenant, new_owner, policy_labels
-from blixard.services.base.revisions import check_revision
+from blixard.services.base.revisions import check_expectation
 from blixard.state.access import quotas
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -144,7 +144,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
             if (earlier_outcome := self.stored_outcome()) is not None:
                 return earlier_outcome
             self.reauthorize()
-            check_revision(self.call.request, self.node_ctx.state)
+            check_expectation(self.call.request, self.node_ctx.state)
             pending, state = self.node_ctx.pending_placements, self.node_ctx.state
             if is_slow:
                 decision = await compute_in_bulk(pending.copy().decide_with_pending, decide, state)
@@ -171,7 +171,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         :returns: the resulting state, with the resources of all tenants.
         :raises BlixardError: the reason a command would be rejected.
         """
-        check_revision(self.call.request, self.node_ctx.state)
+        check_expectation(self.call.request, self.node_ctx.state)
         state = initial = planned_on or self.node_ctx.state_machine.state
         for body in bodies:
             if body is not None:

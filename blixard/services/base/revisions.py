@@ -1,38 +1,53 @@
-"""Rejects an update that is based on an outdated revision of its resource. Does no I/O.
+"""Checks what a change expects: a new resource (`create_only`), or a revision. Does no I/O.
 
 The check runs on the state from which a command is built. The command carries the revision of that
 state, so a concurrent change causes a conflict, and the next attempt repeats the check.
 
-Policies, quotas and the distribution of images store no counter. Their revision is a fingerprint of
-the settings, and their commands carry the previous settings.
+Some settings, such as policies and quotas, store no counter. Their revision is a fingerprint, and
+their commands carry the previous settings.
 """
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.governing import ExtraAmounts
 from blixard.model.image import Placing
+from blixard.model.replicated.notifications import TargetRecord
 from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
+from blixard.security import cedar
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 
-_RECORDS: Mapping[type, Callable[[ClusterState, str], Any]] = {
-    r.ApplyVmRequest: lambda state, name: state.vm(name),
-    r.UpdateVmRequest: lambda state, name: state.vm(name),
-    r.SetBackupScheduleRequest: lambda state, name: state.schedules.get(name),
-    r.SetOffsiteCopyRequest: lambda state, name: state.offsite_copies.get(name),
-    r.SetNetworkRequest: lambda state, name: state.networks.get(name),
-    r.SetDeviceClassRequest: lambda state, name: state.device_classes.get(name),
-    r.SetPoolRequest: lambda state, name: state.pools.get(name),
-    r.SetSecurityGroupRequest: lambda state, name: state.security_groups.get(name),
+_RECORDS: Mapping[type, tuple[str, Callable[[ClusterState, str], Any]]] = {
+    r.ApplyVmRequest: ("VM", lambda state, name: state.vm(name)),
+    r.UpdateVmRequest: ("VM", lambda state, name: state.vm(name)),
+    r.ApplyVolumeRequest: ("volume", lambda state, name: state.volumes.get(name)),
+    r.SetBackupScheduleRequest: ("schedule", lambda state, name: state.schedules.get(name)),
+    r.SetOffsiteCopyRequest: ("off-site copy", lambda state, name: state.offsite_copies.get(name)),
+    r.SetNetworkRequest: ("network", lambda state, name: state.networks.get(name)),
+    r.SetDeviceClassRequest: ("device class", lambda state, name: state.device_classes.get(name)),
+    r.SetPoolRequest: ("pool", lambda state, name: state.pools.get(name)),
+    r.SetSecurityGroupRequest: (
+        "security group",
+        lambda state, name: state.security_groups.get(name),
+    ),
 }
+"""The resources that store a counter: their noun, and how to find them by name."""
+
+
+class _Resource(NamedTuple):
+    """The resource that a request changes. `revision` is None if the resource does not exist."""
+
+    title: str
+    revision: int | None
+    name_field: str = ""
 
 
 def content_revision(*settings: object) -> int:
@@ -53,16 +68,45 @@ def image_revision(placing: Placing) -> int:
     return content_revision(placing.replicas, sorted(set(placing.pins)))
 
 
-def check_revision(request: Any, state: ClusterState) -> None:
-    """Raise CONFLICT if the request expects a revision that its resource does not have."""
-    if not getattr(request, "expect_revision", 0):
-        return
-    name, revision = _current_revision(request, state)
+def target_revision(target: TargetRecord) -> int:
+    """Return the revision of a notification target's settings and secrets."""
+    return content_revision(target.revision)
+
+
+def check_expectation(request: Any, state: ClusterState) -> None:
+    """Raise ALREADY_EXISTS or CONFLICT if the resource is not as the request expects it."""
+    if getattr(request, "create_only", False):
+        _check_is_new(request, state)
+    if getattr(request, "expect_revision", 0):
+        _check_revision(request, state)
+
+
+def _check_is_new(request: Any, state: ClusterState) -> None:
+    title, revision, field = _resource(request, state)
+    exists = revision is not None
+    match request:
+        case SetTenantQuotaRequest(tenant=tenant):
+            exists = tenant in state.quotas  # The revision also covers the default quota.
+        case SetPolicyRequest(name=name) if name in cedar.DEFAULT_SET:
+            title, exists = f"the built-in policy {name}", True
+        case r.ApplyVmRequest(new_name=name) if state.vm(name):
+            # ApplyVm would take this VM for the result of an earlier renaming, and update it.
+            title, exists, field = f"VM {name}", True, "new_name"
+    if exists:
+        is_vm_or_volume = isinstance(request, r.ApplyVmRequest | r.ApplyVolumeRequest)
+        reason = Reason.NAME_IN_USE if is_vm_or_volume else ""
+        raise BlixardError(
+            Code.ALREADY_EXISTS, f"{title} already exists", field=field, reason=reason
+        )
+
+
+def _check_revision(request: Any, state: ClusterState) -> None:
+    title, revision, _ = _resource(request, state)
     if revision is None:
-        message = f"{name} was deleted or renamed after it was read"
+        message = f"{title} was deleted or renamed after it was read"
     elif revision != request.expect_revision:
         message = (
-            f"{name} was changed after it was read (revision {revision}, expected "
+            f"{title} was changed after it was read (revision {revision}, expected "
             f"{request.expect_revision}): read it again, and repeat the change"
         )
     else:
@@ -70,22 +114,38 @@ def check_revision(request: Any, state: ClusterState) -> None:
     raise BlixardError(Code.CONFLICT, message, field="expect_revision")
 
 
-def _current_revision(request: Any, state: ClusterState) -> tuple[str, int | None]:
-    """Return the name of the request's resource, and its revision if the resource exists."""
+def _resource(request: Any, state: ClusterState) -> _Resource:
+    field = ""
+    revision: int | None
     match request:
         case SetPolicyRequest(name=name):
             policy = state.policies.get(name)
-            return name, None if policy is None else content_revision(policy.text)
+            title, field = f"policy {name}", "name"
+            revision = None if policy is None else content_revision(policy.text)
         case SetTenantQuotaRequest(tenant=tenant):
-            return f"the quota of {tenant}", quota_revision(state, tenant)
+            title, field = f"the quota of {tenant}", "tenant"
+            revision = quota_revision(state, tenant)
+        case r.SetNotificationTargetRequest(spec=spec):
+            target = state.notifications.targets.get(spec.name)
+            title, field = f"notification target {spec.name}", "spec.name"
+            revision = None if target is None else target_revision(target)
         case r.SetImageRulesRequest():
-            return "an image rule", content_revision(state.image_rules)
+            title, revision = "an image rule", content_revision(state.image_rules)
+        case r.SetPlacementRulesRequest():
+            title, revision = "a placement rule", content_revision(state.placement_rules)
+        case r.SetVmRetentionRequest():
+            title, revision = "the retention", content_revision(state.vm_retention_seconds)
         case r.ApplyVmImageRequest():
-            key = f"{request.name}:{request.version}"
-            image = state.images.get(key)
-            return key, None if image is None else _revision_for_apply(request, image.placed)
-    record = _RECORDS[type(request)](state, request.spec.name)
-    return request.spec.name, None if record is None else record.revision
+            title = f"{request.name}:{request.version}"
+            image = state.images.get(title)
+            revision = None if image is None else _revision_for_apply(request, image.placed)
+        case _:
+            noun, find = _RECORDS[type(request)]
+            has_spec = hasattr(request, "spec")
+            name, field = (request.spec.name, "spec.name") if has_spec else (request.name, "name")
+            record = find(state, name)
+            title, revision = f"{noun} {name}", None if record is None else record.revision
+    return _Resource(title, revision, field)
 
 
 def _revision_for_apply(request: r.ApplyVmImageRequest, current: Placing) -> int:

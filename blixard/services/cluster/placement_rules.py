@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.services.base.context import CallContext, Decision
+from blixard.services.base.revisions import content_revision
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.node_load import ZERO_LOAD
 from blixard.state.placement import capacity
@@ -41,11 +43,13 @@ async def set_placement_rules(
 
     def decide(state: ClusterState) -> Decision:
         rules = replace(state.placement_rules, **given)
+        before = state.placement_rules if request.expect_revision else UNSET
+        body = c.SetPlacementRules(rules=rules, before=before)
         if rules.balancing != state.placement_rules.balancing:
             author = ctx.call.principal.encode()
-            return Decision(body=c.SetPlacementRules(rules=rules, balancing_author=author))
+            return Decision(body=replace(body, balancing_author=author))
         same = rules == state.placement_rules
-        return Decision(body=None if same else c.SetPlacementRules(rules=rules))
+        return Decision(body=None if same else body)
 
     outcome = await ctx.commit(decide)
     return _reply(ctx.node_ctx.state, changed=outcome is not None)
@@ -54,7 +58,10 @@ async def set_placement_rules(
 def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
     rules = state.placement_rules
     return r.PlacementRulesReply(
-        rules=rules, changed=changed, warnings=tuple(_overcommit_warnings(state, rules))
+        rules=rules,
+        changed=changed,
+        warnings=tuple(_overcommit_warnings(state, rules)),
+        revision=content_revision(rules),
     )
 
 

@@ -26,9 +26,6 @@ async def set_class(ctx: CallContext, request: r.SetDeviceClassRequest) -> r.Dev
 
     def decide(state: ClusterState) -> Decision:
         old = state.device_classes.get(name)
-        if old is not None and request.create_only:
-            message = f"device class {name} already exists"
-            raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         base = DeviceClassSpec(name=name, tenants=(DEFAULT,)) if old is None else old.spec
         spec = canonical(replace(base, **given))
         if old is not None and old.spec == spec:

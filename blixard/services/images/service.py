@@ -19,7 +19,7 @@ from blixard.services.authz.actions import UPLOAD_IMAGE
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
-from blixard.services.base.revisions import check_revision
+from blixard.services.base.revisions import check_expectation
 from blixard.services.images import sources as image_sources
 from blixard.services.images.distribution import merge_placement, require_image
 from blixard.services.images.imports import visible_stored_image
@@ -112,7 +112,7 @@ class ImageService:
                 # policy forbids this caller. So reply with `needs_content`. The caller then has to
                 # use an import RPC, such as FetchVmImage, and pass that RPC's authorization.
                 stored = None
-        check_revision(request, node_ctx.state)
+        check_expectation(request, node_ctx.state)
         before = "" if old is None else views.image_yaml(old)
         if stored is None:
             after = declared_image_yaml(request, sums)

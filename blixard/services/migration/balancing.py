@@ -22,6 +22,7 @@ from blixard.services.authz.authorizer import Authorizer
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.resources import resource_of
+from blixard.services.base.revisions import content_revision
 from blixard.services.migration.drain import ROUNDS_MAX, to_vm_measurement
 from blixard.services.migration.estimate import measure_for_batch
 from blixard.services.usage.recent import gather_cluster_load
@@ -50,6 +51,7 @@ async def get_balancing_status(
         evaluation=evaluation or LoadEvaluation(message="the load has not been evaluated yet"),
         moves_last_hour=len(balancing.migrations_within(state, balancing.HOUR_MS, age_ms)),
         migrations=tuple(entry.migration for entry in reversed(history[-MIGRATIONS_SHOWN:])),
+        revision=content_revision(state.placement_rules),
     )
 
 

@@ -31,9 +31,6 @@ async def set_network(ctx: CallContext, request: r.SetNetworkRequest) -> r.Netwo
 
     def decide(state: ClusterState) -> Decision:
         old = state.networks.get(name)
-        if old is not None and request.create_only:
-            message = f"network {name} already exists"
-            raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         spec = _merged(state, request, NetworkSpec(name=name) if old is None else old.spec)
         if old is not None and old.spec == spec:
             return Decision(body=None)

@@ -23,6 +23,7 @@ from blixard.model.replicated import notifications as n
 from blixard.security.secretbox import SecretBox
 from blixard.services.audit.service import recording_outcome
 from blixard.services.base.context import CallContext, Decision
+from blixard.services.base.revisions import target_revision
 from blixard.services.cluster.members import check_local_node
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.restore_pause import refuse_in_rehearsal
@@ -55,7 +56,9 @@ async def set_notification_target(
             header_names=tuple(sorted(secrets.headers)),
         )
         memo = _NEW_SECRETS if has_new_secrets else b""
-        return Decision(body=n.PutNotificationTarget(target), memo=memo)
+        has_expectation = request.create_only or request.expect_revision
+        before = (old.revision if old else None) if has_expectation else msgspec.UNSET
+        return Decision(body=n.PutNotificationTarget(target, before), memo=memo)
 
     if request.dry_run:
         decision = decide(node_ctx.state)
@@ -191,4 +194,5 @@ def _view(state: ClusterState, target: n.TargetRecord) -> NotificationTarget:
         failures=target.failures,
         error=target.error,
         delivered_at_ms=target.delivered_at_ms,
+        revision=target_revision(target),
     )

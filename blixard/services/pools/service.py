@@ -53,9 +53,6 @@ async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
 
     def decide(state: ClusterState) -> Decision:
         old = state.pools.get(name)
-        if old is not None and request.create_only:
-            message = f"pool {name} already exists"
-            raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         spec = _merged(request, PoolSpec(name=name) if old is None else old.spec)
         key = _new_key(ctx, request, spec, old)
         if old is None:

@@ -36,9 +36,6 @@ async def set_group(ctx: CallContext, request: r.SetSecurityGroupRequest) -> r.S
             spec = _merged(request, SecurityGroupSpec(name=name))
             body = PutSecurityGroup(spec=spec, tenant=new_owner(ctx.call.principal, request.tenant))
             return Decision(body=body, memo=_diff(None, spec))
-        if request.create_only:
-            message = f"security group {name} already exists"
-            raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         if request.tenant not in {"", old.tenant}:
             message = f"security group {name} belongs to tenant {old.tenant}: choose another name"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="tenant")

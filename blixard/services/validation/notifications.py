@@ -74,6 +74,8 @@ def _check_headers(headers: Mapping[str, str], field: str) -> None:
             raise invalid(field, "a name must be 1 to 64 letters, digits, hyphens or underscores")
         if name.lower() in _RESERVED_HEADERS:
             raise invalid(field, f"the header {name} cannot be set")
+        if not value:
+            raise invalid(field, f"the value of {name} is missing: give it, or omit the header")
         if not _HEADER_VALUE.fullmatch(value):
             raise invalid(field, f"the value of {name} must be one line of printable ASCII")
 

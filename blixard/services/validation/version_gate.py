@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests.offsite import SetOffsiteCopyRequest
-from blixard.model.requests.policies import SetPolicyRequest
+from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
 from blixard.model.schedule import Retention
 from blixard.model.sparse_json import given_fields
 from blixard.model.vm import VmSpec
@@ -38,8 +38,15 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
     r.CreateVmRequest: frozenset({"allow_unprotected"}),
     r.UpdateVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
-    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
-    SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
+    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only", "create_only"}),
+    SetOffsiteCopyRequest: frozenset({"allow_unencrypted", "create_only"}),
+    r.ApplyVolumeRequest: frozenset({"create_only", "expect_revision"}),
+    r.SetBackupScheduleRequest: frozenset({"create_only"}),
+    r.SetNotificationTargetRequest: frozenset({"create_only", "expect_revision"}),
+    r.SetPlacementRulesRequest: frozenset({"expect_revision"}),
+    r.SetVmRetentionRequest: frozenset({"expect_revision"}),
+    SetPolicyRequest: frozenset({"create_only"}),
+    SetTenantQuotaRequest: frozenset({"create_only"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 

@@ -6,6 +6,7 @@ import asyncio
 from contextlib import suppress
 
 import msgspec
+from msgspec import UNSET
 
 from blixard.model import requests as r
 from blixard.model.deleted_vm import DeletedVm, DeletedVmState
@@ -14,6 +15,7 @@ from blixard.model.replicated.deleted_vms import DeletedVmRecord, PurgeDeletedVm
 from blixard.scheduler.vm.undelete import check_images, check_same_addresses, plan_undelete
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
+from blixard.services.base.revisions import content_revision
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -28,18 +30,23 @@ async def get_vm_retention(
     ctx: CallContext, request: r.GetVmRetentionRequest
 ) -> r.VmRetentionReply:
     """Return how long deleted VMs are retained."""
-    return r.VmRetentionReply(seconds=ctx.node_ctx.state.vm_retention_seconds)
+    seconds = ctx.node_ctx.state.vm_retention_seconds
+    return r.VmRetentionReply(seconds=seconds, revision=content_revision(seconds))
 
 
 async def set_vm_retention(
     ctx: CallContext, request: r.SetVmRetentionRequest
 ) -> r.VmRetentionReply:
     """Set the retention for later deletions."""
-    body = SetVmRetention(seconds=request.seconds)
-    outcome = await ctx.commit(
-        lambda state: Decision(body=None if state.vm_retention_seconds == body.seconds else body)
-    )
-    return r.VmRetentionReply(seconds=request.seconds, changed=outcome is not None)
+    seconds = request.seconds
+
+    def decide(state: ClusterState) -> Decision:
+        old = state.vm_retention_seconds
+        body = SetVmRetention(seconds=seconds, before=old if request.expect_revision else UNSET)
+        return Decision(body=None if old == seconds else body)
+
+    changed = await ctx.commit(decide) is not None
+    return r.VmRetentionReply(seconds=seconds, changed=changed, revision=content_revision(seconds))
 
 
 async def list_deleted_vms(

@@ -18,7 +18,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> RuleResul
     """Store a policy text under its name."""
     policy = replace(body.policy, changed_at_ms=state.clock_ms)
     old = state.policies.get(policy.name)
-    if body.before is not UNSET and (old is None or old.text != body.before):
+    if body.before is not UNSET and body.before != (old.text if old else None):
         raise Refused(Code.CONFLICT, f"policy {policy.name} was changed concurrently")
     if len(policy.text.encode()) > POLICY_BYTES_MAX:
         raise Refused(

@@ -407,6 +407,8 @@ def _ceil_mib(size_bytes: int) -> int:
 
 def set_rules(state: ClusterState, command: c.Command, body: c.SetPlacementRules) -> RuleResult:
     """Replace the cluster's placement rules."""
+    if body.before is not UNSET and body.before != state.placement_rules:
+        raise Refused(Code.CONFLICT, "the placement rules were changed concurrently")
     if body.balancing_author is not UNSET:
         state = replace(state, balancing=replace(state.balancing, author=body.balancing_author))
     return replace(state, placement_rules=body.rules), "placement"

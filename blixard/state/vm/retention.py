@@ -41,6 +41,8 @@ RuleResult = tuple[ClusterState, str]
 
 def set_retention(state: ClusterState, command: c.Command, body: SetVmRetention) -> RuleResult:
     """Set the retention for later deletions. VMs that are already deleted keep their expiry."""
+    if body.before is not UNSET and body.before != state.vm_retention_seconds:
+        raise Refused(Code.CONFLICT, "the retention was changed concurrently")
     return replace(state, vm_retention_seconds=body.seconds), ""
 
 

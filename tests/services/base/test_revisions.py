@@ -1,8 +1,9 @@
-"""An update with `expect_revision` never replaces a change that its caller has not read."""
+"""A request with `create_only` or `expect_revision` never replaces what its caller has not read."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -14,17 +15,22 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
+from blixard.model.notification import NotificationTargetSpec, TargetType
 from blixard.model.offsite import OffsiteCopySpec
+from blixard.model.placement import PlacementRules
 from blixard.model.pool import PoolSpec
+from blixard.model.problem import Severity
 from blixard.model.requests import policies as p
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Method
 from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.notifications import WebhookServer
 
 VM = (VmSpec(name="a", image="tiny:1"), "vm", "description", ("b", "c"))
 SCHEDULE = BackupScheduleSpec(name="a", all_vms=True, every_seconds=600, paused=True)
+HOOK = NotificationTargetSpec(name="a", type=TargetType.WEBHOOK, min_severity=Severity.CRITICAL)
 CASES: dict[str, tuple[Any, str, str, tuple[object, object]]] = {
     "ApplyVm": VM,
     "UpdateVm": VM,
@@ -49,6 +55,14 @@ UPDATES = [
 ]
 
 
+async def add_bucket(node: InProcessNode) -> None:
+    # The copy is paused, so the bucket file need not exist.
+    backup = replace(node.settings.backup, buckets={"far": str(node.root / "far.toml")})
+    await node.stop()
+    node.settings = replace(node.settings, backup=backup)
+    await node.start()
+
+
 @pytest.mark.parametrize("method", UPDATES, ids=lambda method: method.name)
 async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: Method) -> None:
     spec, kind, field, values = CASES[method.name]
@@ -61,11 +75,7 @@ async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: M
 
     await assert_conflict(build(spec=spec, expect_revision=1))
     if kind == "copy":
-        # The copy is paused, so the bucket file need not exist.
-        backup = replace(node.settings.backup, buckets={"far": str(node.root / "far.toml")})
-        await node.stop()
-        node.settings = replace(node.settings, backup=backup)
-        await node.start()
+        await add_bucket(node)
     if kind == "vm":
         await node.apply("a", image="tiny:1")
         await node.wait("a", WaitCondition.STOPPED)
@@ -89,13 +99,25 @@ async def test_one_of_two_concurrent_updates_wins(node: InProcessNode, method: M
     assert getattr(getattr(reply, kind).spec, field) == getattr(loser.spec, field)
 
 
-def settings_request(kind: str, number: int, sha256: str) -> Any:
+@pytest.fixture(scope="module")
+def url() -> Iterator[str]:
+    with WebhookServer() as server:
+        yield server.url
+
+
+def settings_request(kind: str, number: int, sha256: str, url: str) -> Any:
     text = f"// {number}\npermit (principal, action, resource);"
     placing = Placing(pins=(f"rack={number}",))
     return {
         "policy": p.SetPolicyRequest(name="a", text=text),
         "quota": p.SetTenantQuotaRequest(tenant="a", limits=Amounts(vms=number)),
         "defaults": r.SetImageRulesRequest(ImageRules(versions=number), ("versions",)),
+        "target": r.SetNotificationTargetRequest(HOOK, url=f"{url}/{number}"),
+        "placement": r.SetPlacementRulesRequest(
+            PlacementRules(balance_moves_per_hour=number + 10), ("balance_moves_per_hour",)
+        ),
+        "retention": r.SetVmRetentionRequest(seconds=number * 3600),
+        "volume": r.ApplyVolumeRequest(name="a", size_mib=number),
         "image": r.ApplyVmImageRequest(
             name="tiny",
             version="1",
@@ -107,10 +129,14 @@ def settings_request(kind: str, number: int, sha256: str) -> Any:
     }[kind]
 
 
-@pytest.mark.parametrize("kind", ["policy", "quota", "defaults", "image"])
-async def test_settings_without_a_counter_have_a_revision(node: InProcessNode, kind: str) -> None:
+@pytest.mark.parametrize(
+    "kind", ["policy", "quota", "defaults", "image", "target", "placement", "retention", "volume"]
+)
+async def test_updates_without_a_mask_or_a_spec_have_a_revision(
+    node: InProcessNode, kind: str, url: str
+) -> None:
     async def update(number: int, revision: int) -> int:
-        request = settings_request(kind, number, node.state.images["tiny:1"].sha256)
+        request = settings_request(kind, number, node.state.images["tiny:1"].sha256, url)
         key = next(method.key for method in METHODS if method.request is type(request))
         reply = await node.call(key, replace(request, expect_revision=revision))
         return int(getattr(reply, kind, reply).revision)
@@ -124,3 +150,51 @@ async def test_settings_without_a_counter_have_a_revision(node: InProcessNode, k
         await update(4, first)
     assert (caught.value.code, caught.value.field) == (Code.CONFLICT, "expect_revision")
     assert await update(4, second) not in {first, second}
+
+
+CREATIONS = [method for method in METHODS if "create_only" in method.request.__struct_fields__]
+SETTINGS = {
+    "SetPolicy": "policy",
+    "SetTenantQuota": "quota",
+    "SetNotificationTarget": "target",
+    "ApplyVolume": "volume",
+}
+
+
+def creation(method: Method, number: int, url: str) -> Any:
+    """Return one of two requests that create different resources with the same name."""
+    if method.name in SETTINGS:
+        return replace(
+            settings_request(SETTINGS[method.name], number + 1, "", url), create_only=True
+        )
+    spec, kind, field, values = CASES[method.name]
+    build: Any = method.request
+    options = {"allow_unencrypted": True} if kind == "copy" else {}
+    return build(spec=replace(spec, **{field: values[number]}), create_only=True, **options)
+
+
+@pytest.mark.parametrize("method", CREATIONS, ids=lambda method: method.name)
+async def test_one_of_two_concurrent_creations_wins(
+    node: InProcessNode, method: Method, url: str
+) -> None:
+    if method.name == "SetOffsiteCopy":
+        await add_bucket(node)
+    ids = {node.new_id(): creation(method, number, url) for number in (0, 1)}
+    calls = (node.call(method.key, request, request_id=key) for key, request in ids.items())
+    results = dict(zip(ids, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+    (winner,) = (key for key in ids if not isinstance(results[key], BaseException))
+    assert (await node.call(method.key, ids.pop(winner), request_id=winner)).changed
+    (loser,) = ids.values()
+    dry_runs = [replace(loser, dry_run=True)] if hasattr(loser, "dry_run") else []
+    for request in (loser, *dry_runs):
+        with pytest.raises(BlixardError, match="already exists") as caught:
+            await node.call(method.key, request)
+        assert caught.value.code is Code.ALREADY_EXISTS
+
+
+async def test_a_creation_does_not_update_the_vm_with_its_new_name(node: InProcessNode) -> None:
+    await node.apply("b", image="tiny:1")
+    spec = VmSpec(name="a", description="replaced")
+    request = r.ApplyVmRequest(spec, new_name="b", create_only=True)
+    with pytest.raises(BlixardError, match="VM b already exists"):
+        await node.call("VmService/ApplyVm", request)

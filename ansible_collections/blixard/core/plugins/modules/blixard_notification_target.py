@@ -156,6 +156,10 @@ target:
     delivered_at_ms:
       description: Time of the newest delivery, as Unix time in milliseconds.
       type: int
+    revision:
+      description: A number that changes with the settings and the secrets.
+      type: int
+      version_added: 0.20.0
 msg:
   description: A short summary.
   type: str
