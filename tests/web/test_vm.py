@@ -62,8 +62,8 @@ def test_page_explains_a_stopped_vm_and_keeps_markup_as_text(ui: Ui, cluster: We
 def test_form_shows_verdicts_and_errors_before_it_creates(ui: Ui, cluster: WebCluster) -> None:
     page = ui.open(f"/create-vm?image={IMAGE}", user="operator")
     submit, name = page.locator("[data-confirm]"), page.get_by_label("Name", exact=True)
-    name.fill("web-1")  # ApplyVm would update this VM
-    expect(page.get_by_text("A VM named web-1 already exists.")).to_be_visible()
+    name.fill("web-1")
+    expect(page.get_by_text("VM web-1 already exists")).to_be_visible()
     expect(submit).to_be_disabled()
     fill(page, **{"spec.name": NAME, "spec.memory_mib": "0.001"})
     expect(page.get_by_label("Memory", exact=True)).to_have_attribute("aria-invalid", "true")

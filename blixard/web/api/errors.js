@@ -41,3 +41,8 @@ export function asApiError(error) {
   if (error instanceof ApiError) return error;
   return new ApiError({ code: "internal", message: error instanceof Error ? error.message : String(error) });
 }
+
+/** @param {unknown} error */
+export function isAbort(error) {
+  return error instanceof DOMException && error.name === "AbortError";
+}

@@ -6,13 +6,13 @@ import { ApiError, asApiError } from "./errors.js";
 /** @typedef {Record<string, any>} Fields */
 /** @typedef {{spec: Fields, revision: number}} Revision */
 
-/** @typedef {(request: Fields, read: (method: Method, request: object) => Promise<Fields>) => Promise<Revision>} Reader */
+/** @typedef {(request: Fields, read: (method: Method, request: object) => Promise<Fields>) => Promise<Revision | undefined>} Reader */
 
 /** @type {(method: Method, field: string) => Reader} */
 const byName = (method, field) => async (request, read) => (await read(method, { name: request.spec.name }))[field];
 
 /**
- * For each update, the function that reads the resource again.
+ * For each update, the function that reads the resource again. It returns nothing for a deleted resource.
  * @type {Record<string, Reader>}
  */
 const READERS = {
@@ -26,26 +26,63 @@ const READERS = {
     const { rules, revision } = await read("ClusterService/GetImageRules", {});
     return { spec: rules, revision };
   },
+  "ClusterService/SetPlacementRules": async (_, read) => {
+    const { rules, revision } = await read("ClusterService/GetPlacementRules", {});
+    return { spec: rules, revision };
+  },
+  "ClusterService/SetVmRetention": async (_, read) => {
+    const { seconds, revision } = await read("ClusterService/GetVmRetention", {});
+    return { spec: { seconds }, revision };
+  },
+  "NotificationService/SetNotificationTarget": async ({ spec }, read) => {
+    const { targets } = await read("NotificationService/ListNotificationTargets", {});
+    const target = targets.find((/** @type {Fields} */ other) => other.spec.name === spec.name);
+    return target && targetBase(target);
+  },
+  "VolumeService/ApplyVolume": async ({ name }, read) => {
+    const { volume } = await read("VolumeService/GetVolume", { name });
+    return { spec: volume, revision: volume.revision };
+  },
   "OffsiteCopyService/SetOffsiteCopy": async ({ spec }, read) => {
     const { copies } = await read("OffsiteCopyService/ListOffsiteCopies", {});
-    const copy = copies.find((/** @type {Fields} */ other) => other.spec.name === spec.name);
-    return copy ?? { spec: {}, revision: 0 };
+    return copies.find((/** @type {Fields} */ other) => other.spec.name === spec.name);
   },
   "PolicyService/SetPolicy": async ({ name }, read) => {
     const { policies } = await read("PolicyService/ListPolicies", {});
     const policy = policies.find((/** @type {Fields} */ other) => other.name === name && !other.built_in);
-    return { spec: { text: policy?.text ?? "" }, revision: policy?.revision ?? 0 };
+    return policy && { spec: { text: policy.text }, revision: policy.revision };
   },
   "QuotaService/SetTenantQuota": async ({ tenant }, read) => {
-    const { quota } = await read("QuotaService/GetTenantQuota", { tenant });
-    return { spec: quota.limits, revision: quota.revision };
+    return quotaBase((await read("QuotaService/GetTenantQuota", { tenant })).quota);
   },
   "VmImageService/ApplyVmImage": async ({ name, version }, read) => {
     const { image } = await read("VmImageService/GetVmImage", { name, version });
     return { spec: image.placing, revision: image.revision };
   },
 };
+
+/**
+ * For each update without a mask, the parts of the request that take over another user's change of other fields.
+ * @type {Record<string, (request: Fields) => string[]>}
+ */
+const MERGED_PARTS = {
+  "QuotaService/SetTenantQuota": (request) => ["limits", "extra_limits"].filter((part) => request[part]),
+  // A new secret must not go to a server that the user has not seen.
+  "NotificationService/SetNotificationTarget": ({ password, url }) => (password || url ? [] : ["spec"]),
+};
 const ATTEMPTS = 5;
+/** A node of the last release reports no revision for some resources, and 0 would turn the check off. */
+const UNKNOWN_REVISION = 1;
+
+/** @param {Schema<"TenantQuota">} quota */
+export function quotaBase({ limits, extra_limits, revision }) {
+  return { spec: { ...limits, ...extra_limits }, revision };
+}
+
+/** @param {Schema<"NotificationTarget">} target */
+export function targetBase({ spec, destination, header_names, revision }) {
+  return { spec: { format: undefined, ...spec, destination, header_names }, revision };
+}
 
 /** Somebody else has changed fields that the update would replace. */
 export class EditConflict extends ApiError {
@@ -64,6 +101,7 @@ export class EditConflict extends ApiError {
 export class Edit {
   /** @param {Revision} base The resource from which the form was filled. */
   constructor(base) {
+    this.opened = base.spec;
     this.seen = base.spec;
     this.latest = base;
   }
@@ -78,22 +116,48 @@ export class Edit {
 
   /**
    * @param {Method} method
-   * @param {Fields} request Without a mask, the request replaces all fields.
+   * @param {Fields} request
    * @param {Parameters<typeof callToEnd>[2]} [options]
    * @throws {EditConflict}
    */
   async send(method, request, options) {
     for (let attempt = 1; ; attempt++) {
-      this.checkFields(request.update_mask ?? request.placing_mask ?? Object.keys(this.seen));
+      const rebased = this.rebase(method, request);
       try {
-        return await callToEnd(method, { ...request, expect_revision: this.latest.revision }, options);
+        return await callToEnd(
+          method,
+          { ...rebased, expect_revision: this.latest.revision || UNKNOWN_REVISION },
+          options,
+        );
       } catch (thrown) {
         const error = asApiError(thrown);
         if (error.code !== "conflict" || error.field !== "expect_revision" || attempt === ATTEMPTS) throw thrown;
+        const signal = options?.signal;
+        const latest = await READERS[method](request, (reader, query) => callToEnd(reader, query, { signal }));
+        if (!latest) throw thrown;
+        this.latest = latest;
       }
-      const signal = options?.signal;
-      this.latest = await READERS[method](request, (reader, query) => callToEnd(reader, query, { signal }));
     }
+  }
+
+  /**
+   * Returns the request that applies only the user's changes to the latest revision.
+   * @param {Method} method
+   * @param {Fields} request
+   * @throws {EditConflict}
+   */
+  rebase(method, request) {
+    const parts = MERGED_PARTS[method]?.(request) ?? [];
+    if (parts.length === 0) this.checkFields(request.update_mask ?? request.placing_mask ?? Object.keys(this.seen));
+    const rebased = { ...request };
+    for (const part of parts) {
+      const fields = Object.keys(request[part]);
+      const edited = fields.filter((field) => canonical(request[part][field]) !== canonical(this.opened[field]));
+      this.checkFields(edited);
+      const source = (/** @type {string} */ field) => (edited.includes(field) ? request[part] : this.latest.spec);
+      rebased[part] = Object.fromEntries(fields.map((field) => [field, source(field)[field]]));
+    }
+    return rebased;
   }
 
   /** @param {string[]} fields */

@@ -62,8 +62,8 @@ function scheduleDrill(drill, mask) {
   return { options: { drill: { every, ...drillOptions(drill) } }, flags };
 }
 
-/** `context.is_new`: no schedule has this name yet. @type {Mapping} */
-function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
+/** @type {Mapping} */
+function setSchedule({ spec, update_mask = [], tenant, create_only = false }) {
   const { name } = spec;
   const {
     vms,
@@ -76,7 +76,7 @@ function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
     time_zone,
     keep,
     paused,
-  } = scheduleFields(spec, update_mask, is_new);
+  } = scheduleFields(spec, update_mask, create_only);
   const every = every_seconds && duration(every_seconds);
   const counts = keep ? KEEP_RULES.map((rule) => [`keep-${rule}`, keep[rule]]) : [];
   const drill = scheduleDrill(spec.drill, update_mask);

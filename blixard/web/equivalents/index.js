@@ -38,7 +38,7 @@ const MAPPINGS = {
 function mapCall({ method, request, context }) {
   if (!Object.hasOwn(MAPPINGS, method)) throw new Error(`${method} has no Ansible or CLI equivalent.`);
   /** @type {Set<string | symbol>} */
-  const read = new Set(["dry_run"]);
+  const read = new Set(["dry_run", "create_only"]); // A task declares a result, whether or not the resource exists.
   const watched = new Proxy(request, {
     get(target, field) {
       read.add(field);

@@ -135,8 +135,8 @@ function setImageRules({ rules, update_mask }) {
   };
 }
 
-/** `context.is_new`: no volume has this name yet. @type {Mapping} */
-function applyVolume({ name, size_mib, tenant, pool, node, absent, deletion_protection }, { is_new }) {
+/** @type {Mapping} */
+function applyVolume({ name, size_mib, tenant, pool, node, absent, deletion_protection, create_only }) {
   if (absent) {
     return {
       task: task("Delete the volume", name, "volume", { name, state: "absent" }),
@@ -150,17 +150,17 @@ function applyVolume({ name, size_mib, tenant, pool, node, absent, deletion_prot
       commands: [command("volume update", [name], { "deletion-protection": isOn, "no-deletion-protection": !isOn })],
     };
   }
-  if ((pool || node) && !is_new) {
+  if ((pool || node) && !create_only) {
     const place = nonEmpty({ pool, node });
     return {
       task: task("Move the volume", name, "volume", { name, ...place }),
       commands: [command("volume move", [name], place)],
     };
   }
-  const shared = { size: size(size_mib), ...nonEmpty({ tenant: is_new && tenant, pool }) };
+  const shared = { size: size(size_mib), ...nonEmpty({ tenant: create_only && tenant, pool }) };
   return {
-    task: task(`${is_new ? "Create" : "Resize"} the volume`, name, "volume", { name, ...shared }),
-    commands: [command(`volume ${is_new ? "create" : "resize"}`, [name], shared)],
+    task: task(`${create_only ? "Create" : "Resize"} the volume`, name, "volume", { name, ...shared }),
+    commands: [command(`volume ${create_only ? "create" : "resize"}`, [name], shared)],
   };
 }
 

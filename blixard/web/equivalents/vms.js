@@ -82,7 +82,7 @@ function update({ spec, update_mask, new_name, new_tenant, allow_unprotected, fi
   return { task: task(verb, name, "vm", given), commands };
 }
 
-/** `context.isNew`: the VM does not exist yet. @type {Mapping} */
+/** @type {Mapping} */
 function apply(request, context) {
   const { spec, state } = request;
   if (state === "absent") {
@@ -92,7 +92,7 @@ function apply(request, context) {
     return force ? deletion : { ...deletion, commands: [bulkCommand("vm stop", spec.name), ...deletion.commands] };
   }
   if (request.clone_of) return clone(request, context);
-  if (context.isNew || spec.image || request.update_mask?.includes("image")) return create(request, context);
+  if (request.create_only || spec.image || request.update_mask?.includes("image")) return create(request, context);
   if (state && state !== "present") throw new Error(`Updating a VM with the state ${state} has no CLI equivalent.`);
   return update(request, context);
 }

@@ -51,3 +51,12 @@ export function canonical(value) {
     return Object.fromEntries(Object.entries(item).sort(([a], [b]) => (a < b ? -1 : 1)));
   });
 }
+
+/**
+ * Returns the names of the fields that differ, including those that only one of the objects has.
+ * @param {Record<string, unknown>} before
+ * @param {Record<string, unknown>} after
+ */
+export function changedFields(before, after) {
+  return Object.keys({ ...before, ...after }).filter((field) => canonical(before[field]) !== canonical(after[field]));
+}

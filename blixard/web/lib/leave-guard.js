@@ -23,6 +23,13 @@ addEventListener("beforeunload", (event) => {
   if (hasUnsavedWork()) event.preventDefault();
 });
 
+/** Asks before the tab is closed or reloaded, until the returned function is called. */
+export function holdTab() {
+  const hold = (/** @type {Event} */ event) => event.preventDefault();
+  addEventListener("beforeunload", hold);
+  return () => removeEventListener("beforeunload", hold);
+}
+
 /**
  * Guards a form against navigation and reloads. Attach the returned `onInput` to an element around the fields.
  * @param {object} state

@@ -88,8 +88,8 @@ def _enter(form: Locator, name: str, value: str | bool | Path) -> None:
         control.fill(value)
 
 
-def open_case(page: Page, case: Case) -> Locator:
-    """Open and fill the dialog, wait until it can be confirmed, and return its form."""
+def fill_case(page: Page, case: Case) -> Locator:
+    """Open and fill the dialog, wait for its plan, and return its form."""
     # A warning stays until it is dismissed, and could cover a button.
     page.locator(".toast button").evaluate_all("(all) => all.forEach((button) => button.click())")
     navigate(page, case.route)
@@ -108,6 +108,12 @@ def open_case(page: Page, case: Case) -> Locator:
     # The text and the button follow the last input only after the next frame has been drawn.
     page.evaluate("() => new Promise((done) => requestAnimationFrame(() => setTimeout(done)))")
     expect(form.locator("[aria-busy=true]")).to_have_count(0)
+    return form
+
+
+def open_case(page: Page, case: Case) -> Locator:
+    """Open and fill the dialog, wait until it can be confirmed, and return its form."""
+    form = fill_case(page, case)
     assert form.locator("[data-confirm]").is_enabled(), form.inner_text()
     return form
 
@@ -125,18 +131,19 @@ def press_button(page: Page, case: Case) -> Texts:
     expect(form.locator("[data-confirm]")).to_have_count(0)
     # A bulk dialog stays open with its results, and a new token is shown in another dialog.
     assert not page.locator("dialog[open] [data-status=failed]").count(), form.inner_text()
-    _close_dialogs(page)
+    close_dialogs(page)
     return texts
 
 
 def read_texts(page: Page, case: Case) -> Texts:
     """Return the texts that the dialog shows, and leave without confirming."""
     texts = _equivalents(open_case(page, case))
-    _close_dialogs(page)
+    close_dialogs(page)
     return texts
 
 
-def _close_dialogs(page: Page) -> None:
+def close_dialogs(page: Page) -> None:
+    """Close all dialogs without a question."""
     page.evaluate("import('./components/dialog.js').then((dialogs) => dialogs.closeDialogs())")
 
 

@@ -14,6 +14,7 @@ import { TextField } from "../fields.js";
 import { Icon } from "../icons.js";
 import { Progress } from "../status.js";
 import { Table } from "../table.js";
+import { toast } from "../toast.js";
 import { ChangeSection, Equivalents } from "./preview.js";
 import { dryRunCall, TYPING_PAUSE_MS } from "./use-change.js";
 
@@ -154,9 +155,16 @@ export function BulkChangeDialog(props) {
   const submit = () => {
     if (!ready) return;
     setConfirmed(items);
-    forEachItem(planned, (item) => apply(item, props.doneText ?? "Done"), open.current.signal, setResults).then(
-      reloadAll,
-    );
+    const { signal } = open.current;
+    /** @param {BulkItem} item */
+    const step = async (item) => {
+      const outcome = await apply(item, props.doneText ?? "Done");
+      // "Skip the rest" cannot recall a request that has been sent.
+      const tone = outcome.status === "failed" ? "danger" : "ok";
+      if (signal.aborted) toast({ tone, title: `${item.name} was not skipped`, message: outcome.text });
+      return outcome;
+    };
+    forEachItem(planned, step, signal, setResults).then(reloadAll);
   };
 
   /** @type {Column<BulkItem>[]} */

@@ -5,7 +5,7 @@ import { Button } from "../buttons.js";
 import { Dialog } from "../dialog.js";
 import { FieldErrors, TextField } from "../fields.js";
 import { ChangePlan, callsOf, Equivalents, WarningCount } from "./preview.js";
-import { useChange } from "./use-change.js";
+import { useChange, WORK_CONTINUES } from "./use-change.js";
 
 /**
  * @typedef {object} ChangeDialogProps
@@ -43,12 +43,13 @@ export function ChangeDialog({
     },
   });
   const ready = change.ready && (!typeToConfirm || typed.trim() === typeToConfirm);
-  const guard = useLeaveGuard({ running: change.busy && options.run && title, submitted: change.busy });
+  const guard = useLeaveGuard({ running: change.busy && options.cancellable && title, submitted: change.busy });
+  const continues = change.busy && !options.cancellable;
   const plan = html`<${ChangePlan} change=${change} />`;
   const equivalents = html`<${Equivalents} calls=${callsOf(change)} />`;
   const footer = html`
-    <${WarningCount} change=${change} />
-    <${Button} onClick=${onClose}>${change.busy && !options.run ? "Close" : dismiss}<//>
+    ${continues ? html`<span class="grow muted" role="status">${WORK_CONTINUES}</span>` : html`<${WarningCount} change=${change} />`}
+    <${Button} onClick=${onClose}>${continues ? "Close" : dismiss}<//>
     <${Button} type="submit" kind=${danger ? "danger" : "primary"} busy=${change.busy} disabled=${!ready} data-confirm="">
       ${confirm}
     <//>

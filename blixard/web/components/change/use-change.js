@@ -1,10 +1,11 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { asApiError } from "../../api/errors.js";
+import { asApiError, isAbort } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
 import { newRequestId } from "../../api/request-id.js";
-import { Edit, senderFor } from "../../api/revisions.js";
+import { Edit, EditConflict, senderFor } from "../../api/revisions.js";
 import { token } from "../../api/token.js";
 import { href } from "../../app/router.js";
+import { holdTab } from "../../lib/leave-guard.js";
 import { useObservable } from "../../lib/observable.js";
 import { sleep } from "../../lib/timing.js";
 import { errorText } from "../feedback.js";
@@ -12,7 +13,7 @@ import { toast } from "../toast.js";
 import { awaitVmUpdate } from "./vm-update.js";
 
 /** @import { ApiError } from "../../api/errors.js" */
-/** @import { EditConflict, Revision } from "../../api/revisions.js" */
+/** @import { Revision } from "../../api/revisions.js" */
 
 /** @typedef {{method: Method, request: object, context?: Record<string, unknown>}} ApiCall */
 /** @typedef {{value?: number, max?: number, text?: string}} ProgressReport */
@@ -31,12 +32,15 @@ import { awaitVmUpdate } from "./vm-update.js";
  * @property {Children} [summary] says what will happen. It is shown above the plan
  * @property {Record<string, unknown>} [context] facts for the Ansible task and command that the request lacks
  * @property {(tools: {signal: AbortSignal, requestId: string, report: (progress: ProgressReport) => void}) => Promise<AnyReply>} [run]
- *   makes the change, if a plain call is not enough
+ *   makes the change, if a plain call is not enough. `signal` is aborted when the form closes
+ * @property {boolean} [cancellable] aborting `run` cancels the work. Any other change continues without its form
  * @property {string | ((reply: AnyReply) => string)} [success] the text of the toast
- * @property {(reply: AnyReply) => void} [onDone]
+ * @property {(reply: AnyReply) => void} [onDone] is not called if the form has been closed
+ * @property {(reply: AnyReply) => void} [showResult] shows what the user must see, even if the form has been closed
  */
 
 export const TYPING_PAUSE_MS = 300;
+export const WORK_CONTINUES = "The change continues if you close this form.";
 
 /**
  * Returns the call that previews a change. It always has `dry_run`, so a preview can never change anything: a method
@@ -121,6 +125,23 @@ function announce(options, reply, planned) {
 }
 
 /**
+ * Scrolls to a conflict or a failure, which a long form can push out of view. Every keystroke repeats the dry run, so
+ * its conflict is revealed only once.
+ * @param {ApiError | undefined} failure
+ * @param {ApiError | undefined} dryRunError
+ */
+function useRevealedError(failure, dryRunError) {
+  const conflict = useRef("");
+  if (dryRunError instanceof EditConflict) conflict.current = dryRunError.message;
+  useEffect(() => {
+    if (!failure && !(dryRunError instanceof EditConflict)) return;
+    const find = (/** @type {string} */ selector) => document.querySelector(`form:has([data-confirm]) ${selector}`);
+    const notice = find("[aria-label=Conflict]") ?? find(".field-error") ?? find(".notice.tone-danger");
+    notice?.scrollIntoView({ block: notice.matches(".field-error") ? "center" : "start" });
+  }, [failure, conflict.current]);
+}
+
+/**
  * The state of one change: its dry run, its submission and its error. Show it with `ChangePreview`.
  * @param {ChangeOptions} options
  */
@@ -136,10 +157,17 @@ export function useChange(options) {
     /** @type {{key: string, requestId: string, error: ApiError} | null} */ (null),
   );
   const running = useRef(/** @type {AbortController | null} */ (null));
-  useEffect(() => () => running.current?.abort(), []);
+  useEffect(
+    () => () => {
+      if (running.current && !options.cancellable) toast({ tone: "info", title: "The change continues" });
+      running.current?.abort();
+    },
+    [],
+  );
 
   const warnings = warningsOf(options, dryRun.reply);
   const failed = failure?.key === key ? failure : null;
+  useRevealedError(failed?.error, dryRun.error);
   const ready = Boolean(request) && !busy && !dryRun.pending && !dryRun.error;
 
   const submit = async () => {
@@ -150,6 +178,8 @@ export function useChange(options) {
     const { signal } = running.current;
     setBusy(true);
     setFailure(null);
+    const bearer = token.value;
+    const releaseTab = holdTab();
     let reply;
     let hostError;
     try {
@@ -157,11 +187,12 @@ export function useChange(options) {
       if (method === "VmService/ApplyVm" && !run) ({ reply, hostError } = await awaitVmUpdate(request, reply));
     } catch (thrown) {
       const error = asApiError(thrown);
-      // A plain call goes on after its dialog has been closed, and its failure must not go unnoticed.
+      // The work goes on after its form has been closed, and its failure must not go unnoticed.
       if (!signal.aborted) setFailure({ key, requestId, error });
-      else if (!run) toast({ tone: "danger", title: "The change failed", message: error.message });
+      else if (!isAbort(thrown)) toast({ tone: "danger", title: "The change failed", message: error.message });
       return;
     } finally {
+      releaseTab();
       running.current = null;
       setBusy(false);
       setProgress(null);
@@ -170,6 +201,8 @@ export function useChange(options) {
     if (hostError) toast({ tone: "danger", title: "The change is saved, but was not applied", message: hostError });
     else announce(options, reply, warnings);
     if (!signal.aborted) onDone?.(reply);
+    // Another user may have signed in since the form was closed.
+    if (!signal.aborted || token.value === bearer) options.showResult?.(reply);
     reloadAll();
   };
 

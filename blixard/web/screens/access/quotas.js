@@ -1,6 +1,7 @@
 // The usage and the limits of each tenant.
 import { useState } from "preact/hooks";
 import { useCall } from "../../api/hooks.js";
+import { quotaBase } from "../../api/revisions.js";
 import {
   Badge,
   Button,
@@ -126,36 +127,39 @@ function describeLimits(limits) {
 /** @param {{quota?: Quota, quotas?: Quota[], onClose: () => void}} props Without `quota`, the user names the tenant. */
 function SetDialog({ quota, quotas = [], onClose }) {
   const [tenant, setTenant] = useState(quota?.tenant ?? "");
-  const [limits, setLimits] = useState(quota?.limits ?? NO_LIMITS);
-  const [extraChanges, setExtraChanges] = useState({});
-  const known = quota ?? quotas.find((other) => other.tenant === tenant);
+  const [changes, setChanges] = useState({});
+  // A new quota starts from the default quota, if that applies to the tenant.
+  const withoutQuota = quotas.filter((other) => !other.own);
+  const known = quota ?? withoutQuota.find((other) => other.tenant === tenant);
   const before = { ...NO_LIMITS, ...NO_EXTRA_LIMITS, ...known?.limits, ...known?.extra_limits };
-  const extra = { ...NO_EXTRA_LIMITS, ...known?.extra_limits, ...extraChanges };
-  const after = { ...limits, ...extra };
-  // A request without extra limits keeps them, so it cannot undo another user's change.
-  const request = Object.keys(extraChanges).length ? { tenant, limits, extra_limits: extra } : { tenant, limits };
+  const after = { ...before, ...changes };
+  /** @param {{key: keyof typeof after}[]} resources */
+  const limitsOf = (resources) => Object.fromEntries(resources.map(({ key }) => [key, after[key]]));
+  const hasExtraChanges = EXTRA_RESOURCES.some(({ key }) => key in changes);
+  const request = {
+    tenant,
+    limits: limitsOf(RESOURCES),
+    ...(hasExtraChanges && { extra_limits: limitsOf(EXTRA_RESOURCES) }),
+    create_only: !quota,
+  };
 
   /** @param {(typeof RESOURCES | typeof EXTRA_RESOURCES)[number]} resource */
   const field = ({ key, label, isSize }) => {
     const scale = isSize ? 1024 : 1;
     /** @param {number | null} value */
-    const change = (value) => {
-      const changed = { [key]: Math.ceil((value || 0) * scale) };
-      if (key in extra) setExtraChanges((current) => ({ ...current, ...changed }));
-      else setLimits((current) => ({ ...current, ...changed }));
-    };
-    return html`<${NumberField} label=${label} name=${`${key in extra ? "extra_limits" : "limits"}.${key}`} unit=${isSize && "GiB"} min=${0} step=${isSize ? "any" : 1}
+    const change = (value) => setChanges((current) => ({ ...current, [key]: Math.ceil((value || 0) * scale) }));
+    return html`<${NumberField} label=${label} name=${`${key in NO_EXTRA_LIMITS ? "extra_limits" : "limits"}.${key}`} unit=${isSize && "GiB"} min=${0} step=${isSize ? "any" : 1}
       placeholder="No limit" value=${after[key] / scale || null} onChange=${change} />`;
   };
   return html`<${ChangeDialog} kind="quota.set" title=${quota ? `Set the quota of ${tenantName(tenant)}` : "Set a quota"}
     confirm="Save" method=${SET} request=${tenant ? request : null}
-    base=${quota && { spec: quota.limits, revision: quota.revision }}
+    base=${quota && quotaBase(quota)}
     summary=${html`<${Diff} before=${describeLimits(before)} after=${describeLimits(after)} />`}
     success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
     ${
       !quota &&
-      html`<${TextField} label="Tenant" name="tenant" required value=${tenant} onChange=${setTenant} suggestions=${quotas.map((other) => other.tenant)}
-        hint="* sets the quota of all tenants that have none of their own." />`
+      html`<${TextField} label="Tenant" name="tenant" required value=${tenant} onChange=${setTenant} suggestions=${withoutQuota.map((other) => other.tenant)}
+        hint="* sets the quota of all tenants that have none of their own. To change an existing quota, use the menu in its row." />`
     }
     <div class="form-row">${RESOURCES.filter((resource) => !resource.isSize).map(field)}</div>
     <div class="form-row">${RESOURCES.filter((resource) => resource.isSize).map(field)}</div>

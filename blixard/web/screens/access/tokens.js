@@ -142,7 +142,7 @@ function CreateDialog({ onClose }) {
   const scope = tenants.length ? `, within ${tenants.join(" and ")}` : "";
   return html`<${ChangeDialog} kind="token.create" title="Create an API token" confirm="Create"
     method="TokenService/CreateToken" request=${request} summary=${`Anyone who has this token can ${ROLES[role]}${scope}.`}
-    onDone=${() => openDialog(SecretDialog, { name, text: minted?.text ?? "" })} onClose=${onClose}>
+    showResult=${() => openDialog(SecretDialog, { name, text: minted?.text ?? "" })} onClose=${onClose}>
     <${TextField} label="Name" name="name" required value=${name} onChange=${setName}
       hint="Policies and the audit log identify the token by this name." />
     <div class="form-row">

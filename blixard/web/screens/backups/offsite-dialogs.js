@@ -9,6 +9,7 @@ import {
   SelectField,
   TextField,
 } from "../../components/index.js";
+import { changedFields } from "../../lib/diff.js";
 import { capitalize, count, duration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { describeRetention, RETENTION_RULES } from "./schedule-text.js";
@@ -77,17 +78,19 @@ export function CopyDialog({ copy, onClose }) {
     rate_mib: form.rate_mib || 0,
     cluster_state: form.cluster_state,
   };
-  // The mask leaves out `paused`, so that an edit does not resume a paused copy.
+  const [initialFields] = useState(fields);
+  const mask = copy ? changedFields(initialFields, fields) : Object.keys(fields);
   const request = {
     spec: { name: form.name, ...fields },
-    update_mask: Object.keys(fields),
+    update_mask: mask,
+    create_only: !copy,
     ...(allowUnencrypted && { allow_unencrypted: true }),
   };
   const mayBeUnencrypted = copy?.spec.store !== form.store && known.some((store) => !store.encrypted);
   const naming = copy
     ? { kind: "offsite.edit", title: `Edit the off-site copy ${form.name}`, confirm: "Save" }
     : { kind: "offsite.create", title: "Create an off-site copy", confirm: "Create" };
-  return html`<${ChangeDialog} ...${naming} method=${SET_COPY} request=${form.name ? request : null} dryRun base=${copy}
+  return html`<${ChangeDialog} ...${naming} method=${SET_COPY} request=${form.name && mask.length ? request : null} dryRun base=${copy}
     plan=${copyPlan} success=${`Saved the off-site copy ${form.name}`} onClose=${onClose}>
     ${!copy && html`<${SelectField} label="Bucket" options=${[{ value: "", label: "Choose a bucket" }, ...names(true)]} ...${bind("name")} />`}
     ${names(false).length > 1 && html`<${SelectField} label="Store" options=${[{ value: "", label: "Choose a store" }, ...names(false)]} ...${bind("store")} />`}
@@ -110,7 +113,7 @@ export function PauseDialog({ copy, onClose }) {
   const { name, paused } = copy.spec;
   const verb = paused ? "Resume" : "Pause";
   return html`<${ChangeDialog} kind="offsite.pause" title=${`${verb} the off-site copy ${name}`} confirm=${verb} dryRun
-    method=${SET_COPY} request=${{ spec: { name, paused: !paused }, update_mask: ["paused"] }} plan=${copyPlan}
+    method=${SET_COPY} request=${{ spec: { name, paused: !paused }, update_mask: ["paused"] }} base=${copy} plan=${copyPlan}
     success=${`${verb}d the off-site copy ${name}`} onClose=${onClose} />`;
 }
 

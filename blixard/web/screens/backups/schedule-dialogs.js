@@ -10,6 +10,7 @@ import {
   TextField,
   Time,
 } from "../../components/index.js";
+import { changedFields } from "../../lib/diff.js";
 import { bytes, capitalize, count, dateTime, duration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { parseInlinePairs } from "../../lib/parse.js";
@@ -110,13 +111,14 @@ export function ScheduleDialog({ schedule, onClose }) {
   const checks = checksOf(checksForm);
   const drill = form.drill_days > 0 && { every_seconds: Math.round(form.drill_days * DAY_SECONDS), ...checks };
   const spec = { name: form.name, ...fields, ...(drill && { drill }) };
-  const mask = [...Object.keys(fields), ...(drill || schedule?.spec.drill ? ["drill"] : [])];
+  const [initialSpec] = useState(spec);
+  const mask = changedFields(initialSpec, spec);
   const isComplete = form.name && !labelError && (!drill || checks);
-  // The mask leaves out `paused`, so that an edit does not resume a paused schedule.
-  const request = schedule ? { spec, update_mask: mask } : { spec, tenant };
+  const edit = mask.length ? { spec, update_mask: mask } : null;
+  const request = schedule ? edit : { spec, tenant, create_only: true };
   const naming = schedule
     ? { kind: "schedule.edit", title: `Edit the schedule ${form.name}`, confirm: "Save" }
-    : { kind: "schedule.create", title: "Create a backup schedule", confirm: "Create", context: { is_new: true } };
+    : { kind: "schedule.create", title: "Create a backup schedule", confirm: "Create" };
   return html`<${ChangeDialog} ...${naming} method=${SET_SCHEDULE} request=${isComplete ? request : null} dryRun
     base=${schedule} plan=${schedulePlan} success=${`Saved the schedule ${form.name}`} onClose=${onClose}>
     ${
@@ -152,7 +154,7 @@ export function PauseDialog({ schedule, onClose }) {
   const { name, paused } = schedule.spec;
   const verb = paused ? "Resume" : "Pause";
   return html`<${ChangeDialog} kind="schedule.pause" title=${`${verb} the schedule ${name}`} confirm=${verb} dryRun
-    method=${SET_SCHEDULE} request=${{ spec: { name, paused: !paused }, update_mask: ["paused"] }} plan=${schedulePlan}
+    method=${SET_SCHEDULE} request=${{ spec: { name, paused: !paused }, update_mask: ["paused"] }} base=${schedule} plan=${schedulePlan}
     success=${`${verb}d the schedule ${name}`} onClose=${onClose} />`;
 }
 

@@ -47,9 +47,9 @@ const COLUMNS = [
 export function LoadBalancing() {
   const status = useCall("ClusterService/GetBalancingStatus", {}, { every: RELOAD_MS }).data;
   if (!status) return null;
-  const { rules, evaluation } = status;
+  const { rules, revision, evaluation } = status;
   const actions = html`<${Button} needs="ClusterService/SetPlacementRules"
-    onClick=${() => openDialog(BalancingDialog, { rules })}>Configure<//>`;
+    onClick=${() => openDialog(BalancingDialog, { rules, revision })}>Configure<//>`;
   const isEnabled = rules.balance_mode !== "disabled";
   const facts = [
     ["Mode", MODES.find((mode) => mode.value === rules.balance_mode)?.label],
@@ -72,8 +72,8 @@ export function LoadBalancing() {
   <//>`;
 }
 
-/** @param {{rules: Rules, onClose: () => void}} props */
-function BalancingDialog({ rules, onClose }) {
+/** @param {{rules: Rules, revision: number, onClose: () => void}} props */
+function BalancingDialog({ rules, revision, onClose }) {
   const [draft, setDraft] = useState(rules);
   const changed = SETTINGS.filter((name) => draft[name] !== null && draft[name] !== rules[name]);
   const request = changed.length
@@ -89,7 +89,7 @@ function BalancingDialog({ rules, onClose }) {
     draft.balance_mode === "automatic"
       ? "VMs will be live-migrated away from overloaded hosts without confirmation."
       : "No VM will be migrated automatically.";
-  return html`<${ChangeDialog} kind="host.balancing" title="Load balancing" confirm="Save"
+  return html`<${ChangeDialog} kind="host.balancing" title="Load balancing" confirm="Save" base=${{ spec: rules, revision }}
     method="ClusterService/SetPlacementRules" request=${request} summary=${request && summary}
     success="Changed load balancing" onClose=${onClose}>
     <${SelectField} label="Mode" options=${MODES} ...${bind("balance_mode")} />

@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { stream, upload } from "../../api/client.js";
 import { ChangeDialog, Checkbox, Field, NumberField, openDialog, TextField } from "../../components/index.js";
+import { changedFields } from "../../lib/diff.js";
 import { bytes, count, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
@@ -74,7 +75,7 @@ export function UploadDialog({ onClose }) {
     request &&
     `${bytes(request.size_bytes)} will be uploaded and stored as ${referenceOf(request)}. Keep this dialog open until the upload ends.`;
   return html`<${ChangeDialog} kind="image.upload" title="Upload an image" confirm="Upload"
-    method="VmImageService/UploadVmImage" request=${request} context=${{ file: file?.name }} summary=${summary} run=${run}
+    method="VmImageService/UploadVmImage" request=${request} context=${{ file: file?.name }} summary=${summary} run=${run} cancellable
     success=${request && `Uploaded ${referenceOf(request)}`} onClose=${onClose}>
     <${Field} label="File" name="size_bytes" required hint="A qcow2, raw, VMDK, VHDX or ISO file, which may be compressed.">
       ${(/** @type {object} */ props) => html`<input ...${props} type="file" onChange=${choose} />`}
@@ -110,7 +111,7 @@ export function FetchDialog({ onClose }) {
     request &&
     `The host will download the file and store it as ${referenceOf(request)}. Keep this dialog open until the download ends.`;
   return html`<${ChangeDialog} kind="image.fetch" title="Fetch an image from a URL" confirm="Fetch"
-    method="VmImageService/FetchVmImage" request=${request} summary=${summary} run=${run}
+    method="VmImageService/FetchVmImage" request=${request} summary=${summary} run=${run} cancellable
     success=${request && `Fetched ${referenceOf(request)}`} onClose=${onClose}>
     <${TextField} label="URL" name="url" type="url" required value=${url} onChange=${setUrl} hint="An https, http or sftp URL." />
     <${TextField} label="Checksum" name="checksum" mono value=${checksum} onChange=${setChecksum}
@@ -125,13 +126,10 @@ export function PlacementDialog({ image, onClose }) {
   const [pins, setPins] = useState(image.placing.pins);
   // A pin can also select hosts by label. Such pins stay in the list, so that saving does not remove them unseen.
   const selectors = [...new Set(["*", ...useNodes().keys(), ...image.placing.pins])];
-  const request = {
-    name: image.name,
-    version: image.version,
-    sha256: image.sha256,
-    placing: { replicas: replicas || 0, pins },
-    placing_mask: ["replicas", "pins"],
-  };
+  const placing = { replicas: replicas || 0, pins };
+  const placing_mask = changedFields(image.placing, { ...image.placing, ...placing });
+  const { name, version, sha256 } = image;
+  const request = placing_mask.length ? { name, version, sha256, placing, placing_mask } : null;
   /** @param {string} selector */
   const checkbox = (selector) => {
     /** @param {boolean} pinned */

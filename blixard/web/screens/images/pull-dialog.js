@@ -30,7 +30,7 @@ function PullDialog({ entries, onClose }) {
     ? `${reference} exists and stays unchanged. If the vendor has a new file, the host will store it as a dated version.`
     : `The host will download ${reference} for all tenants.`;
   return html`<${ChangeDialog} kind="image.pull" title="Pull an image from the catalogue" confirm=${refresh ? "Refresh" : "Pull"}
-    method="VmImageService/FetchVmImage" request=${request} run=${runFetch(request)}
+    method="VmImageService/FetchVmImage" request=${request} run=${runFetch(request)} cancellable
     summary=${`${effect} Keep this dialog open until the download ends.`}
     success=${`The cluster has the vendor's current file for ${reference}`} onClose=${onClose}>
     <${SelectField} label="Image" name="name" options=${references} value=${reference} onChange=${setReference}

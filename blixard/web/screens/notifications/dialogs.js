@@ -1,7 +1,9 @@
 // The dialogs that create, change and delete a notification target.
 
 import { useState } from "preact/hooks";
+import { targetBase } from "../../api/revisions.js";
 import { ChangeDialog, NumberField, Segmented, SelectField, TextArea, TextField } from "../../components/index.js";
+import { changedFields } from "../../lib/diff.js";
 import { html } from "../../lib/html.js";
 import { ParsedField } from "../vm/form-fields.js";
 import { parseList } from "../vm/form-request.js";
@@ -9,7 +11,7 @@ import { parseList } from "../vm/form-request.js";
 /** @typedef {Schema<"NotificationTargetSpec">} Spec */
 /** @typedef {{password: string, url: string, headers: Record<string, string>, routing_key: string}} Secrets */
 /** @typedef {(field: keyof Spec) => {name: string, value: unknown, onChange: (value: unknown) => void}} Bind */
-/** @typedef {{spec: Spec, bind: Bind, isNew: boolean, secrets: Secrets, onSecrets: (change: Partial<Secrets>) => void}} FieldsProps */
+/** @typedef {{spec: Spec, bind: Bind, isNew: boolean, needsUrl: boolean, secrets: Secrets, onSecrets: (change: Partial<Secrets>) => void}} FieldsProps */
 
 export const SET = "NotificationService/SetNotificationTarget";
 export const DELETE = "NotificationService/DeleteNotificationTarget";
@@ -66,15 +68,15 @@ function parseHeaders(text) {
  * Returns the request with only the fields of the chosen type, or null while the form is incomplete.
  * @param {Spec} spec
  * @param {Secrets} secrets
- * @param {boolean} isNew
+ * @param {boolean} needsUrl
  */
-function requestFor({ format = "json", ...spec }, { password, url, headers, routing_key }, isNew) {
+function requestFor({ format = "json", ...spec }, { password, url, headers, routing_key }, needsUrl) {
   const { name, type, min_severity, ca_certificate } = spec;
   if (!name) return null;
   if (type === "mail") return spec.smtp_host && spec.sender && spec.recipients.length ? { spec, password } : null;
-  if (isNew && !url) return null;
-  const settings = { name, type, min_severity, ca_certificate, ...(format !== "json" && { format }) };
-  return { spec: settings, url, headers, ...(format === "pagerduty" && { routing_key }) };
+  if (needsUrl && !url) return null;
+  const settings = { name, type, min_severity, ca_certificate, format: format === "json" ? undefined : format };
+  return { spec: settings, url, headers: url ? headers : {}, ...(format === "pagerduty" && { routing_key }) };
 }
 
 /** @param {FieldsProps} props */
@@ -100,29 +102,32 @@ function MailFields({ spec, bind, isNew, secrets, onSecrets }) {
 }
 
 /** @param {FieldsProps} props */
-function WebhookFields({ spec, bind, isNew, secrets, onSecrets }) {
+function WebhookFields({ spec, bind, isNew, needsUrl, secrets, onSecrets }) {
   const initial = Object.entries(secrets.headers).map(([name, value]) => `${name}: ${value}`);
   const routingKey = html`<${TextField} label="Integration key" name="routing_key" type="password" required=${isNew}
     autocomplete="new-password" placeholder=${isNew ? "" : "Unchanged"} value=${secrets.routing_key}
     onChange=${(/** @type {string} */ key) => onSecrets({ routing_key: key.trim() })} />`;
   return html`
     <${SelectField} label="Format" options=${FORMATS} ...${bind("format")} value=${spec.format ?? "json"} />
-    <${TextField} label="URL" name="url" required=${isNew} placeholder=${isNew ? "https://" : "Unchanged"}
-      hint="Stored encrypted, and never shown again." value=${secrets.url}
+    <${TextField} label="URL" name="url" required=${needsUrl} placeholder=${needsUrl ? "https://" : "Unchanged"}
+      hint=${needsUrl && !isNew ? "To change the headers, enter the URL again." : "Stored encrypted, and never shown again."} value=${secrets.url}
       onChange=${(/** @type {string} */ url) => onSecrets({ url })} />
     ${spec.format === "pagerduty" && routingKey}
     <${ParsedField} label="Headers" name="headers" rows=${2} parse=${parseHeaders} initial=${initial.join("\n")}
-      hint="One header per line. Entering a URL replaces the stored headers." invalid="Write each line as Name: value."
+      hint="One header per line. Stored values are never shown. With a new URL, enter them again." invalid="Write each line as Name: value."
       onChange=${(/** @type {Record<string, string>} */ headers) => onSecrets({ headers })} />
   `;
 }
 
-/** @param {{old?: Spec, names?: string[], onClose: () => void}} props Without `old`, the dialog creates a target. */
-export function TargetDialog({ old, names = [], onClose }) {
+/** @param {{target?: Schema<"NotificationTarget">, onClose: () => void}} props Without `target`, creates a target. */
+export function TargetDialog({ target, onClose }) {
+  const old = target?.spec;
   const [spec, setSpec] = useState(old ?? BLANK);
-  const [secrets, setSecrets] = useState(
-    /** @type {Secrets} */ ({ password: "", url: "", headers: {}, routing_key: "" }),
-  );
+  // A URL replaces the stored headers. The API refuses a header without a value, so none is dropped unnoticed.
+  const headers = Object.fromEntries(target?.header_names.map((name) => [name, ""]) ?? []);
+  const [secrets, setSecrets] = useState(/** @type {Secrets} */ ({ password: "", url: "", headers, routing_key: "" }));
+  const needsUrl = !old || changedFields(headers, secrets.headers).length > 0;
+  const request = requestFor(spec, secrets, needsUrl);
   /** @type {Bind} */
   const bind = (field) => ({
     name: `spec.${field}`,
@@ -130,16 +135,16 @@ export function TargetDialog({ old, names = [], onClose }) {
     onChange: (value) => setSpec((current) => ({ ...current, [field]: value })),
   });
   const onSecrets = (/** @type {Partial<Secrets>} */ change) => setSecrets((current) => ({ ...current, ...change }));
-  const isTaken = names.includes(spec.name);
   const identity = html`<div class="form-row">
-    <${TextField} label="Name" required error=${isTaken ? "A target has this name already." : ""} ...${bind("name")} />
+    <${TextField} label="Name" required ...${bind("name")} />
     <${Segmented} label="Type" options=${TYPES} ...${bind("type")} />
   </div>`;
   return html`<${ChangeDialog} kind="notification.set" title=${old ? `Edit ${old.name}` : "Create a notification target"}
-    confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${isTaken ? null : requestFor(spec, secrets, !old)}
+    confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${request && { ...request, create_only: !old }}
+    base=${target && targetBase(target)}
     success=${`${old ? "Changed" : "Created"} the notification target ${spec.name}`} onClose=${onClose}>
     ${!old && identity}
-    <${spec.type === "mail" ? MailFields : WebhookFields} ...${{ spec, bind, secrets, onSecrets }} isNew=${!old} />
+    <${spec.type === "mail" ? MailFields : WebhookFields} ...${{ spec, bind, needsUrl, secrets, onSecrets }} isNew=${!old} />
     <${SelectField} label="Events" options=${SEVERITIES} ...${bind("min_severity")} />
     <${TextArea} label="CA certificate" mono rows="2" hint="In PEM format. If empty, the system's CAs are trusted."
       ...${bind("ca_certificate")} />

@@ -65,16 +65,16 @@ const COLUMNS = [
     label: "Actions",
     hideLabel: true,
     align: "end",
-    cell: ({ spec }) =>
-      html`<${Menu} iconOnly label=${`Actions for ${spec.name}`} items=${[
-        { label: "Send a test message", icon: "mail", needs: TEST, onSelect: () => sendTest(spec.name) },
-        { label: "Edit", icon: "edit", needs: SET, onSelect: () => openDialog(TargetDialog, { old: spec }) },
+    cell: (target) =>
+      html`<${Menu} iconOnly label=${`Actions for ${target.spec.name}`} items=${[
+        { label: "Send a test message", icon: "mail", needs: TEST, onSelect: () => sendTest(target.spec.name) },
+        { label: "Edit", icon: "edit", needs: SET, onSelect: () => openDialog(TargetDialog, { target }) },
         {
           label: "Delete",
           icon: "delete",
           needs: DELETE,
           danger: true,
-          onSelect: () => openDialog(DeleteDialog, { name: spec.name }),
+          onSelect: () => openDialog(DeleteDialog, { name: target.spec.name }),
         },
       ]} />`,
   },
@@ -84,8 +84,7 @@ export default function Notifications() {
   const refresh = useChanges("notifications");
   const result = useCall("NotificationService/ListNotificationTargets", {}, { every: 30_000, refresh });
   const targets = result.data?.targets ?? [];
-  const names = targets.map(({ spec }) => spec.name);
-  const create = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(TargetDialog, { names })}>
+  const create = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(TargetDialog, {})}>
     Create target
   <//>`;
   const empty = html`<${Empty} icon="mail" title="No notification targets">A target is a list of mail recipients, or a webhook.<//>`;

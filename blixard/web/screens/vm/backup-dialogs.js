@@ -22,7 +22,7 @@ const CONTINUES = "If you close this dialog, the work continues as an operation.
  * @param {Method} method
  * @param {object} request
  * @param {(item: StreamItem) => void} [inspect] Can throw to fail the change.
- * @returns {import("../../components/change/use-change.js").ChangeOptions["run"]}
+ * @returns {NonNullable<import("../../components/change/use-change.js").ChangeOptions["run"]>}
  */
 function withProgress(method, request, inspect) {
   return ({ signal, requestId, report }) => {
@@ -48,7 +48,12 @@ function withProgress(method, request, inspect) {
  * @returns {import("../../components/change/use-change.js").ChangeOptions["run"]}
  */
 function detached(method, request) {
-  return withProgress(method, { ...request, detach: true });
+  return (tools) => {
+    // Only an item proves that the work has begun. Ending the stream sooner could cancel the request.
+    const stream = new AbortController();
+    const run = withProgress(method, { ...request, detach: true }, () => tools.signal.aborted && stream.abort());
+    return run({ ...tools, signal: stream.signal });
+  };
 }
 
 /** @param {{name: string, stores: Schema<"VmBackupStore">[], store: string, onClose: () => void}} props */
@@ -258,6 +263,7 @@ export function VerifyBackupDialog({ backup: { id, name, store, size_bytes, crea
       method="VmService/VerifyVmBackups"
       request=${request}
       run=${withProgress("VmService/VerifyVmBackups", request, failIfDamaged)}
+      cancellable
       summary="Reads up to ${bytes(size_bytes)} from the store ${store}, and compares the data with its checksums. ${KEEP_OPEN}"
       success="The backup is intact"
       onClose=${onClose}

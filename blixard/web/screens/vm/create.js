@@ -18,7 +18,7 @@ import { can, useIdentity } from "../../store/session.js";
 import { TenantField } from "../access/tenant-field.js";
 import { NoImages } from "../images/no-images.js";
 import { DiscField } from "./boot-fields.js";
-import { useHostOptions, useNameTaken } from "./dialogs.js";
+import { useHostOptions } from "./dialogs.js";
 import { useFirstBoot } from "./first-boot.js";
 import { VmForm } from "./form.js";
 import { SizeField } from "./form-fields.js";
@@ -106,15 +106,14 @@ function CreateForm({ images, image, installs }) {
   const hosts = useHostOptions("The best host");
   const { name = "" } = draft;
   const firstBoot = useFirstBoot(name, draft.nics);
-  const taken = useNameTaken(name);
   const change = useChange({
     kind: "vm.create",
     method: "VmService/ApplyVm",
     request:
-      taken || firstBoot.userData === undefined
+      firstBoot.userData === undefined
         ? null
         : createRequest({ ...draft, user_data: firstBoot.userData }, { tenant, node, start }),
-    context: { isNew: true, account: firstBoot.account },
+    context: { account: firstBoot.account },
     summary: firstBoot.problem,
     dryRun: true,
     success: `Creating ${name}`,
@@ -128,7 +127,7 @@ function CreateForm({ images, image, installs }) {
       <${Card} title="General">
         <div class="stack">
           <div class="form-row">
-            <${TextField} label="Name" required autofocus error=${!change.busy && taken} ...${bind({ draft, set }, "name", "")} />
+            <${TextField} label="Name" required autofocus ...${bind({ draft, set }, "name", "")} />
             <${TenantField} value=${tenant} onChange=${setTenant} />
           </div>
           <${installs ? InstallationFields : ImageFields} draft=${draft} set=${set} images=${images} owner=${tenant || tenants[0] || "default"} />

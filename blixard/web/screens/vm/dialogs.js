@@ -14,7 +14,7 @@ import {
   Time,
 } from "../../components/index.js";
 import { html } from "../../lib/html.js";
-import { useNodes, useSynced, useVm } from "../../store/cluster.js";
+import { useNodes } from "../../store/cluster.js";
 import { PoolField } from "../pools/pool-field.js";
 import { useDeletionSummary } from "../vms/retention.js";
 import { previewState } from "./power-dialogs.js";
@@ -159,22 +159,22 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
     clone_of: name,
     from_snapshot: source,
     state: start ? "started" : "present",
+    create_only: true,
   };
-  const taken = useNameTaken(clone);
   return html`
     <${ChangeDialog}
       kind="vm.clone"
       title="Clone ${name}"
       confirm="Clone"
       method="VmService/ApplyVm"
-      request=${clone && !taken ? request : null}
+      request=${clone ? request : null}
       dryRun
       summary="The clone is created on ${node}, with copies of the disks and its own addresses. It gets no labels, replicas or high availability."
       success="Cloning ${name}"
       onDone=${() => navigate(href("vms", clone))}
       onClose=${onClose}
     >
-      <${TextField} label="Name of the clone" name="spec.name" required error=${taken} value=${clone} onChange=${setClone} />
+      <${TextField} label="Name of the clone" name="spec.name" required value=${clone} onChange=${setClone} />
       ${
         ready.length > 0 &&
         html`
@@ -191,16 +191,6 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
       <${Checkbox} label="Start the clone" name="state" value=${start} onChange=${setStart} />
     <//>
   `;
-}
-
-/**
- * Returns an error message if a VM has the name. ApplyVm would update that VM instead of creating a new VM.
- * @param {string} name
- */
-export function useNameTaken(name) {
-  const [existing, synced] = [useVm(name), useSynced()];
-  if (existing) return `A VM named ${name} already exists.`;
-  return name && !synced ? "The name cannot be checked until the list of VMs has loaded." : "";
 }
 
 /** @param {VmDialogProps} props */

@@ -33,7 +33,7 @@ export function createRequest({ name, ...draft }, { tenant, node, start }) {
   const given = { ...draft, placement: hasRules ? draft.placement : undefined };
   const canInstall = draft.disk_mib && (draft.cdrom || draft.boot_order?.includes("network"));
   const request = name && (draft.image || canInstall) ? updateRequest(name, defaults, given) : null;
-  return request && { ...request, state: start ? "started" : "stopped", tenant, on_node: node };
+  return request && { ...request, state: start ? "started" : "stopped", tenant, on_node: node, create_only: true };
 }
 
 /**

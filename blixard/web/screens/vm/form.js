@@ -1,4 +1,5 @@
 import { navigate } from "../../app/router.js";
+import { WORK_CONTINUES } from "../../components/change/use-change.js";
 import { Button, Card, ChangePreview, FieldErrors } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useLeaveGuard } from "../../lib/leave-guard.js";
@@ -29,7 +30,8 @@ export function VmForm({ change, confirm, cancel, children }) {
       <${Card} class="vm-form-preview">
         <${ChangePreview} change=${change} />
         <div class="row end vm-form-buttons">
-          <${Button} onClick=${() => navigate(cancel)}>Cancel<//>
+          ${change.busy && html`<span class="grow muted" role="status">${WORK_CONTINUES}</span>`}
+          <${Button} onClick=${() => navigate(cancel)}>${change.busy ? "Close" : "Cancel"}<//>
           <${Button} type="submit" kind="primary" busy=${change.busy} disabled=${!change.ready} data-confirm="">${confirm}<//>
         </div>
       <//>

@@ -1,10 +1,9 @@
 // Gives a VM a new root disk from another image.
 import { useState } from "preact/hooks";
 import { call } from "../../api/client.js";
-import { asApiError } from "../../api/errors.js";
 import { useCall } from "../../api/hooks.js";
 import { href } from "../../app/router.js";
-import { ChangeDialog, SelectField, toast } from "../../components/index.js";
+import { ChangeDialog, SelectField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 
 /** @import { ChangeOptions } from "../../components/change/use-change.js" */
@@ -19,20 +18,15 @@ const STOP_WAIT_SECONDS = 600;
  */
 function rebuildRunning(request) {
   const { name } = request;
-  return async ({ signal, report }) => {
+  return async ({ report }) => {
+    report({ text: `Shutting ${name} down` });
+    await call("VmService/StopVm", { name });
     try {
-      report({ text: `Shutting ${name} down` });
-      await call("VmService/StopVm", { name });
-      try {
-        await call("VmService/WaitVm", { name, conditions: ["stopped"], timeout_seconds: STOP_WAIT_SECONDS });
-        return await call("VmService/RebuildVm", request);
-      } finally {
-        // After a refusal, the guest runs again from the disk that it had.
-        await call("VmService/StartVm", { name });
-      }
-    } catch (thrown) {
-      if (signal.aborted) toast({ tone: "danger", title: "The rebuild failed", message: asApiError(thrown).message });
-      throw thrown;
+      await call("VmService/WaitVm", { name, conditions: ["stopped"], timeout_seconds: STOP_WAIT_SECONDS });
+      return await call("VmService/RebuildVm", request);
+    } finally {
+      // After a refusal, the guest runs again from the disk that it had.
+      await call("VmService/StartVm", { name });
     }
   };
 }

@@ -70,13 +70,13 @@ function actions(vm) {
 
 export default function DeletedVms() {
   const result = useCall("VmService/ListDeletedVms", {}, { refresh: useChanges("deleted_vms") });
-  const seconds = useRetention();
+  const { seconds, revision = 0 } = useRetention() ?? {};
   const vms = result.data?.deleted_vms ?? [];
   const total = vms.reduce((sum, vm) => sum + vm.size_bytes, 0);
   const usage = vms.length ? `${count(vms.length, "VM")}, ${bytes(total)} in total. ` : "";
   const rule = seconds ? `Deleted VMs are retained for ${duration(seconds)}.` : "Retention is turned off.";
   const edit = html`<${Button} icon="clock" needs=${SET_RETENTION} disabled=${seconds === undefined}
-    onClick=${() => openDialog(RetentionDialog, { seconds: seconds ?? 0 })}>Set retention<//>`;
+    onClick=${() => openDialog(RetentionDialog, { seconds: seconds ?? 0, revision })}>Set retention<//>`;
   const empty = html`<${Empty} icon="delete" title="No deleted VMs">While retention is turned on, a deleted VM appears here and can be undeleted.<//>`;
   const table =
     () => html`<${Table} label="Deleted VMs" columns=${COLUMNS} rows=${vms} initialSort="name" empty=${empty}
@@ -86,12 +86,12 @@ export default function DeletedVms() {
   <//>`;
 }
 
-/** @param {{seconds: number, onClose: () => void}} props */
-function RetentionDialog({ seconds, onClose }) {
+/** @param {{seconds: number, revision: number, onClose: () => void}} props */
+function RetentionDialog({ seconds, revision, onClose }) {
   const [days, setDays] = useState(seconds / DAY_SECONDS);
   const request = Number.isFinite(days) ? { seconds: Math.round(days * DAY_SECONDS) } : null;
   return html`<${ChangeDialog} kind="deleted-vm.retention" title="Set the retention of deleted VMs" confirm="Save"
-    method=${SET_RETENTION} request=${request} success="Saved the retention" onClose=${onClose}
+    method=${SET_RETENTION} request=${request} base=${{ spec: { seconds }, revision }} success="Saved the retention" onClose=${onClose}
     summary="The change applies to later deletions. Retained disks use space and count against their tenant's quota.">
     <${NumberField} label="Retention" name="seconds" unit="days" min=${0} step="any" required value=${days} onChange=${setDays}
       hint="0 turns retention off." />

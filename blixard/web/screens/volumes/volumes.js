@@ -164,9 +164,10 @@ function CreateDialog({ onClose }) {
   const [gib, setGib] = useState(10);
   const [tenant, setTenant] = useState("");
   const [pool, setPool] = useState("");
-  const request = name && gib ? { name, size_mib: Math.ceil(gib * 1024), tenant, ...(pool && { pool }) } : null;
+  const request =
+    name && gib ? { name, size_mib: Math.ceil(gib * 1024), tenant, ...(pool && { pool }), create_only: true } : null;
   return html`<${ChangeDialog} kind="volume.create" title="Create a volume" confirm="Create" dryRun method=${APPLY}
-    request=${request} context=${{ is_new: true }} success=${`Created the volume ${name}`} onClose=${onClose}>
+    request=${request} success=${`Created the volume ${name}`} onClose=${onClose}>
     <${TextField} label="Name" name="name" required value=${name} onChange=${setName} />
     <${NumberField} label="Size" name="size_mib" unit="GiB" min=${0} step="any" required value=${gib} onChange=${setGib} />
     <${PoolField} name="pool" value=${pool} onChange=${setPool} />
@@ -174,12 +175,21 @@ function CreateDialog({ onClose }) {
   <//>`;
 }
 
+/**
+ * Returns the `base` of a dialog that changes these fields of a volume.
+ * @param {Schema<"Volume">} volume
+ * @param {(keyof Schema<"Volume">)[]} fields
+ */
+function baseOf(volume, ...fields) {
+  return { spec: Object.fromEntries(fields.map((field) => [field, volume[field]])), revision: volume.revision };
+}
+
 /** @param {VolumeDialogProps} props */
 function ResizeDialog({ volume, onClose }) {
   const [gib, setGib] = useState(Math.floor(volume.size_mib / 1024) + 1);
   const request = gib ? { name: volume.name, size_mib: Math.ceil(gib * 1024) } : null;
   return html`<${ChangeDialog} kind="volume.resize" title=${`Grow ${volume.name}`} confirm="Grow" dryRun method=${APPLY}
-    request=${request} success=${`Growing ${volume.name}`} onClose=${onClose}>
+    request=${request} base=${baseOf(volume, "size_mib")} success=${`Growing ${volume.name}`} onClose=${onClose}>
     <${NumberField} label="New size" name="size_mib" unit="GiB" min=${0} step="any" required value=${gib} onChange=${setGib}
       hint=${`The volume has ${mib(volume.size_mib)}, and cannot shrink. Grow the guest's file system afterwards.`} />
   <//>`;
@@ -190,28 +200,31 @@ function MoveDialog({ volume, onClose }) {
   const [pool, setPool] = useState(volume.pool);
   const request = pool === volume.pool ? null : { name: volume.name, pool: pool || "default" };
   return html`<${ChangeDialog} kind="volume.move" title=${`Move ${volume.name}`} confirm="Move" dryRun method=${APPLY}
-    request=${request} success=${`Moving ${volume.name}`} onClose=${onClose}>
+    request=${request} base=${baseOf(volume, "pool")} success=${`Moving ${volume.name}`} onClose=${onClose}>
     <p>The volume moves to another storage pool in the background, also while a guest uses it.</p>
     <${PoolField} name="pool" value=${pool} onChange=${setPool} />
   <//>`;
 }
 
 /** @param {VolumeDialogProps} props */
-function HostDialog({ volume: { name }, onClose }) {
+function HostDialog({ volume, onClose }) {
+  const { name } = volume;
   const [node, setNode] = useState("");
   const hosts = useHostOptions("Choose a host");
   return html`<${ChangeDialog} kind="volume.move" title=${`Move ${name} to another host`} confirm="Move" dryRun method=${APPLY}
-    request=${node ? { name, node } : null} success=${`Moving ${name}`} onClose=${onClose}>
+    request=${node ? { name, node } : null} base=${baseOf(volume, "node", "target_node")} success=${`Moving ${name}`} onClose=${onClose}>
     <p>The volume is copied in the background. A volume also moves automatically to the host of the VM that attaches it.</p>
     <${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />
   <//>`;
 }
 
 /** @param {VolumeDialogProps} props */
-function ProtectionDialog({ volume: { name, deletion_protection: isProtected }, onClose }) {
+function ProtectionDialog({ volume, onClose }) {
+  const { name, deletion_protection: isProtected } = volume;
   const position = isProtected ? "off" : "on";
   return html`<${ChangeDialog} kind="volume.protect" title=${`Deletion protection of ${name}`} confirm=${`Turn ${position}`}
     dryRun method=${APPLY} request=${{ name, deletion_protection: isProtected ? "disabled" : "enabled" }}
+    base=${baseOf(volume, "deletion_protection")}
     success=${`Turned the deletion protection of ${name} ${position}`} onClose=${onClose}>
     <p>A protected volume cannot be deleted, or replaced from a backup.</p>
   <//>`;
