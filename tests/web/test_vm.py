@@ -63,7 +63,7 @@ def test_form_shows_verdicts_and_errors_before_it_creates(ui: Ui, cluster: WebCl
     page = ui.open(f"/create-vm?image={IMAGE}", user="operator")
     submit, name = page.locator("[data-confirm]"), page.get_by_label("Name", exact=True)
     name.fill("web-1")
-    expect(page.get_by_text("VM web-1 already exists")).to_be_visible()
+    expect(page.get_by_text("VM web-1 already exists").first).to_be_visible()
     expect(submit).to_be_disabled()
     fill(page, **{"spec.name": NAME, "spec.memory_mib": "0.001"})
     expect(page.get_by_label("Memory", exact=True)).to_have_attribute("aria-invalid", "true")
