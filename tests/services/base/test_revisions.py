@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.model import requests as r
 from blixard.model.device import DeviceClassSpec
 from blixard.model.errors import BlixardError, Code
-from blixard.model.governing import Amounts
+from blixard.model.governing import Amounts, PolicyRecord
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
 from blixard.model.notification import NotificationTargetSpec, TargetType
@@ -20,6 +20,7 @@ from blixard.model.offsite import OffsiteCopySpec
 from blixard.model.placement import PlacementRules
 from blixard.model.pool import PoolSpec
 from blixard.model.problem import Severity
+from blixard.model.replicated.commands import PutPolicy
 from blixard.model.requests import policies as p
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.security_group import SecurityGroupSpec
@@ -198,3 +199,11 @@ async def test_a_creation_does_not_update_the_vm_with_its_new_name(node: InProce
     request = r.ApplyVmRequest(spec, new_name="b", create_only=True)
     with pytest.raises(BlixardError, match="VM b already exists"):
         await node.call("VmService/ApplyVm", request)
+
+
+async def test_a_command_that_creates_a_policy_replaces_none(node: InProcessNode) -> None:
+    """Two calls rarely overlap, because their policies are validated one after the other."""
+    policy = PolicyRecord(name="a", text="permit (principal, action, resource);")
+    await node.propose(PutPolicy(policy=policy, before=None))
+    await node.propose(PutPolicy(policy=replace(policy, text=f"\n{policy.text}"), before=None))
+    assert node.state.policies["a"].text == policy.text
