@@ -28,6 +28,7 @@ class SetPolicyRequest(Value, frozen=True):
     name: str = ""
     text: str = ""
     expect_revision: int = 0
+    create_only: bool = False
 
 
 class DeletePolicyRequest(Value, frozen=True):
@@ -68,6 +69,7 @@ class SetTenantQuotaRequest(Value, frozen=True):
     expect_revision: int = 0
     extra_limits: ExtraAmounts | None = None
     vm_limits: VmLimits | None = None
+    create_only: bool = False
 
 
 class GetTenantQuotaRequest(Value, frozen=True):

@@ -135,7 +135,7 @@ function CreateDialog({ onClose }) {
   const suggestions = remaining.map((tenant) => `${completed} ${tenant}`.trim());
   return html`<${ChangeDialog} kind="token.create" title="Create an API token" confirm="Create"
     method="TokenService/CreateToken" request=${request} dryRun
-    onDone=${() => openDialog(SecretDialog, { name, text: minted?.text ?? "" })} onClose=${onClose}>
+    showResult=${() => openDialog(SecretDialog, { name, text: minted?.text ?? "" })} onClose=${onClose}>
     <${TextField} label="Name" name="name" required value=${name} onChange=${setName}
       hint="Policies and the audit log identify the token by this name." />
     <div class="form-row">

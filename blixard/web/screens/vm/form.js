@@ -1,5 +1,6 @@
 import { useRef } from "preact/hooks";
 import { navigate } from "../../app/router.js";
+import { WORK_CONTINUES } from "../../components/change/use-change.js";
 import {
   Button,
   Card,
@@ -40,7 +41,8 @@ export function VmForm({ change, confirm, cancel, children }) {
       <${Card} class="vm-form-preview">
         ${invalid ? html`<p class="muted">The plan and the task appear when all fields are valid.</p>` : html`<${ChangePreview} change=${change} />`}
         <div class="row end vm-form-buttons">
-          <${Button} onClick=${() => navigate(cancel)}>Cancel<//>
+          ${change.busy && html`<span class="grow muted" role="status">${WORK_CONTINUES}</span>`}
+          <${Button} onClick=${() => navigate(cancel)}>${change.busy ? "Close" : "Cancel"}<//>
           <${ConfirmButton} busy=${change.busy} obstacle=${obstacleOf(change)}>${confirm}<//>
         </div>
       <//>
