@@ -38,7 +38,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
             *("cpu_weight", "cpu_limit", "dedicated_cpus"),
         }
     ),
-    SetTenantQuotaRequest: frozenset({"vm_limits"}),
+    SetTenantQuotaRequest: frozenset({"vm_limits", "create_only"}),
     Retention: frozenset({"yearly"}),
     r.GetVmStatusRequest: frozenset({"with_ssh_keys"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
@@ -54,7 +54,6 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.SetPlacementRulesRequest: frozenset({"expect_revision"}),
     r.SetVmRetentionRequest: frozenset({"expect_revision"}),
     SetPolicyRequest: frozenset({"create_only"}),
-    SetTenantQuotaRequest: frozenset({"create_only"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 
