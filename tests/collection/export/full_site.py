@@ -161,6 +161,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
     paused, directory = {"paused": True}, {"plain_directory": True}
     installed = {"name": "installed", "disk": 1, "memory": 64, "nics": [], "graphics": "none"}
     static = {"network": "lan", "static_addresses": ["192.0.2.9/24"], "gateways": ["192.0.2.1"]}
+    on_trunk = {"nics": [static], "allow_duplicate_addresses": True}
     ceph = {
         "ceph_monitors": list(rbd_pool.monitors),
         "ceph_pool": rbd_pool.pool,
@@ -188,7 +189,7 @@ def tasks(root: Path, rbd_pool: CephConnection) -> list[tuple[str, dict[str, Any
         ("vm", {"name": "windows", **WINDOWS, **SHOP}),
         ("vm", {**installed, "cdrom": "disc:1", "devices": ["key"], "dedicated_cpus": True}),
         ("vm", {"name": "installed", "cdrom": ""}),
-        ("vm", {"name": "server", "image": WEB["image"], "memory": 64, "nics": [static], **SHOP}),
+        ("vm", {"name": "server", "image": WEB["image"], "memory": 64, **on_trunk, **SHOP}),
         ("vm_import", {"name": "imported", "path": str(root / "old.ova")}),
         ("volume", {"name": "static", "deletion_protection": True}),
         ("volume", {"name": "logs", "pool": "default"}),
