@@ -103,6 +103,8 @@ def walk(path: str, value: object) -> Iterator[tuple[str, str, object, bool]]:
                 item, defaults = getattr(value, field.name), [field.default, {}]
                 if isinstance(value, VmSpec):
                     defaults.append(BY_NAME[field.name].default)
+                    if field.name == "isolation":  # Its empty value is its only other value.
+                        defaults.remove(field.default)
                 yield f"{path}.{field.name}", f"{kind}.{field.name}", item, item not in defaults
                 yield from walk(f"{path}.{field.name}", item)
 
