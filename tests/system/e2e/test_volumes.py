@@ -23,8 +23,9 @@ WATCH = """#!/bin/sh
     old=none
     while :; do
         new=$(for disk in /sys/block/vd*; do
-            serial=$(cat "$disk/serial")
-            [ -z "$serial" ] || echo "$serial=$(cat "$disk/size")"
+            serial=$(cat "$disk/serial") size=$(cat "$disk/size")
+            # A disk that is being unplugged can disappear between the two reads.
+            [ -z "$serial" ] || [ "${size:-0}" = 0 ] || echo "$serial=$size"
         done | tr '\\n' ' ')
         if [ "$new" != "$old" ]; then
             count=$((count + 1))
