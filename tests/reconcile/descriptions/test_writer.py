@@ -130,7 +130,7 @@ async def test_a_write_that_hangs_in_a_pool_blocks_no_step(
     await until(
         lambda: hosts["n1"].vm_ports.descriptions.store.scan("fast"),
         holds=lambda found: (
-            (latest := found[0].description) and latest.vm.spec.description == "latest"
+            found and (latest := found[0].description) and latest.vm.spec.description == "latest"
         ),
     )
 
