@@ -13,7 +13,7 @@ from tests.support.web.browser import Visit, navigate
 from tests.support.web.cluster import WebCluster
 from tests.support.web.dialogs import change, fill, press
 from tests.web.conftest import Ui
-from tests.web.test_session import paste_token, stored_token
+from tests.web.test_session import paste_token
 
 pytestmark = pytest.mark.slow
 
@@ -94,7 +94,9 @@ def test_input_outlasts_the_session_only_for_the_same_user(ui: Ui, cluster: WebC
     page = visit.open_loaded("/edit-vm/web-1", token=client.create_token("drafter", Role.ADMIN))
 
     def end_session() -> None:
-        client.revoke_token(str(stored_token(page)).split("_")[1])
+        for token in client.tokens():
+            if token.name == "drafter":
+                client.revoke_token(token.id)
         expect(page.get_by_text("Your unsaved input is kept")).to_be_visible()
         expect(page.locator("[data-confirm]")).to_be_hidden()
 

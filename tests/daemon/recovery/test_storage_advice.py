@@ -294,6 +294,8 @@ async def test_vms_return_to_a_replaced_drive(cluster: OperatedCluster) -> None:
     assert "not available" not in output
     await cluster.until_cleared(problem)
     await cluster.problem("volume_lost", "volume/spare")
+    # After the boot, the node first tries to start its guests.
+    await cluster.until(lambda: all(cluster.vm(name).state == "failed" for name in ("rep", "web")))
     for name in ("rep", "web"):
         await cluster.follow("vm_disk_lost", f"vm/{name}")
         await cluster.run(f"vm start {name}")
