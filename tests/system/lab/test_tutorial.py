@@ -1,4 +1,8 @@
-"""Every command of the tutorial runs as written, on bare hosts and with a real cloud-init guest."""
+"""Every command of the tutorial runs as written, on bare hosts and with a real cloud-init guest.
+
+The last two steps install packages in their guests, which cannot reach a mirror from the lab.
+tests/collection/usage/test_example_site.py runs those steps.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ READ_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 def test_the_example_inventory_and_five_commands_lead_to_the_login() -> None:
     steps = tutorial_steps()
-    assert list(steps) == list(range(1, 10)), "test_every_command_runs runs nine steps"
+    assert list(steps) == list(range(1, 12)), "each step needs a test that runs it"
     inventory = (ROOT / "inventories/example.yml").read_text().removeprefix("---\n")
     assert steps[1] == f"cat >~/hosts.yml <<'END'\n{inventory}END\n"
     commands = re.split(r"[\n;&|]+", (steps[2] + steps[3]).strip())
