@@ -146,10 +146,11 @@ _BACKUP = Group(
 )
 _OLD_DISK = _group(
     "old-disk",
-    """Manage the disks left by a failover or a rebuild.
+    """Manage the disks left by a failover, a restore or a rebuild.
 
-    An old disk may contain writes that no other copy of the VM has. Blixard keeps it until you
-    delete it.
+    An old disk may contain writes that no other copy of the VM has. After a failover, Blixard
+    keeps it until you delete it. The old disk of a restore in place, a rebuild or a return to
+    another old disk expires after seven days.
     """,
     *_commands("replication.failover", "list delete"),
 )
