@@ -174,8 +174,8 @@ def test_policy_context_has_the_hour_and_weekday_in_utc() -> None:
 
 
 def test_documentation_examples_are_valid() -> None:
-    page = (Path(__file__).parents[2] / "docs/operations/access-control.md").read_text()
-    examples = [entry for entry in re.findall(r"```\n(.*?)```", page, re.S) if "forbid (" in entry]
+    pages = (Path(__file__).parents[2] / "docs").glob("*/access-control.md")
+    examples = re.findall(r"```text\n(.*?)```", "".join(map(Path.read_text, pages)), re.S)
     assert len(examples) >= 3
     for text in examples:
         cedar.check(text, ACTIONS)

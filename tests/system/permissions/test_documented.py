@@ -1,5 +1,6 @@
 """Each sentence of docs/operations/access-control.md has a test that fails if it is not true.
 
+The same holds for the section "Rules in detail" of docs/design/access-control.md.
 For a new sentence, add a phrase that occurs only in that sentence to PROMISES, with its test.
 """
 
@@ -66,14 +67,12 @@ EXTRA_LIMITS = "services/access/test_quotas.py::test_image_files_and_saved_memor
 DEFAULT_QUOTA = (
     "services/access/test_quotas.py::test_tenants_without_a_quota_have_the_default_quota"
 )
-FILTERS = (
-    "services/audit/test_search.py::test_filters_select_by_principal_method_tenant_time_and_result"
-)
 DRAINS = "services/migration/test_drain.py::test_policies_apply_to_each_vm_of_a_drain"
 TUTORIAL = "system/lab/test_tutorial.py::test_every_command_runs"
-TRIED = (
-    "services/audit/test_search.py::"
-    "test_attempts_on_resources_of_another_tenant_are_recorded_as_denied"
+VM_LIMITS = "services/access/test_vm_limits.py::test_a_new_vm_gets_the_default_or_else_the_maximum"
+EXISTING_VM = (
+    "services/access/test_vm_limits.py"
+    "::test_an_existing_vm_keeps_its_settings_but_its_copies_do_not"
 )
 
 PROMISES = {
@@ -96,15 +95,12 @@ PROMISES = {
     "| `metrics` |": ROLES,
     "each valid token has a unique name": "daemon/access/test_tokens.py::"
     "test_token_names_are_unique",
-    "and streams are terminated": "services/test_sessions.py::"
+    "closes the token's open consoles": "services/test_sessions.py::"
     "test_session_ends_when_its_token_is_revoked",
-    "token list --all": "cli/test_image_token_status.py::test_tokens_are_listed_and_revoked",
     "After 30 days": "state/access/test_token_cleanup.py"
     "::test_api_tokens_are_removed_after_the_retention_period",
     "shows your own role": "services/access/test_allowed.py"
     "::test_whoami_reflects_role_tenants_and_policies",
-    "methods that you may call on that VM": "services/access/test_allowed.py"
-    "::test_allowed_actions_are_decided_for_the_vm",
     "includes only the kinds of": "services/playbook/test_export.py"
     "::test_the_export_reveals_only_what_the_caller_may_list",
     "`Watch` is authorized as": "services/watch/test_stream.py"
@@ -116,7 +112,6 @@ PROMISES = {
     "A limit of 0": "services/access/test_quotas.py"
     "::test_tenants_without_a_quota_have_the_default_quota",
     "A client certificate works like a token": CERTIFICATE,
-    "is listed and revoked with the tokens": CERTIFICATE,
     "Web pages cannot call": "daemon/access/test_client_certificates.py"
     "::test_web_pages_cannot_use_the_certificate_of_a_browser",
     "belong to a *tenant*": "services/access/test_tenants.py::"
@@ -125,57 +120,37 @@ PROMISES = {
     "::test_unknown_tenant_gives_a_warning",
     "other resources are reported as not found": "services/access/test_tenants.py"
     "::test_resource_of_another_tenant_looks_like_a_missing_one",
-    "the call must name one of them": "services/access/test_tenants.py"
-    "::test_caller_with_several_tenants_must_name_one_of_them",
     "Names are unique in the cluster": "services/access/test_tenants.py"
     "::test_name_used_by_another_tenant_is_refused_without_details",
     "A volume can be attached only": "services/access/test_tenants.py"
     "::test_clone_stays_in_its_tenant_and_volumes_do_not_cross_tenants",
     "Images of the tenant `shared`": SHARED,
-    "can declare them without changes": SHARED,
+    "can declare it without changes": SHARED,
     "`--image debian`, without a version": NEWEST,
     "Another tenant's image is refused": NAMED_TENANT,
-    "The caller needs access to both tenants": NAMED_TENANT,
-    "For an image of `default`": NAMED_TENANT,
     "A token also applies on a Unix socket": SOCKET_TOKEN,
-    "To act as admin there": SOCKET_TOKEN,
+    "need no token and may do everything": TABLE,
     "has no cluster-wide permissions": TABLE,
     "In a playbook, use": "collection:test_a_vm_is_moved_to_another_tenant_in_one_call",
     "The guest keeps running": GOES,
-    "volumes are transferred to the": "services/vm/test_tenant_transfer.py"
-    "::test_image_used_by_other_vms_stays_with_a_warning",
     "has open in the guest": "services/test_sessions.py::"
     "test_session_ends_when_its_vm_is_transferred_to_another_tenant",
     "unless you [transfer them too]": "backups/test_tenant_changes.py"
     "::test_backups_can_follow_their_vm",
-    "until the VM's clones have": "state/activities/test_table.py"
-    "::test_the_rules_refuse_exactly_the_declared_actions",
     "must fit the new tenant's quota": "services/vm/test_tenant_transfer.py"
     "::test_quota_of_the_new_tenant_counts_all_transferred_resources",
-    "fails if its `tenant` differs": "services/vm/test_tenant_transfer.py"
-    "::test_apply_with_a_different_tenant_does_not_transfer_the_vm",
     "create, list and revoke tokens": ITS_OWN,
-    "list tokens; read that part": ITS_LOG,
-    "without a tenant restriction can delegate": "services/access/test_delegation.py"
-    "::test_token_from_an_older_version_is_not_delegated",
-    "A token created by a delegated token": FURTHER,
+    "cannot have more rights or a later expiry": FURTHER,
     "stays valid when its creator": OUTLIVES,
-    "--method CreateToken` names it": OUTLIVES,
     "A policy that names the creator": OUTLIVES,
-    "`'*'` is the quota": DEFAULT_QUOTA,
-    "are exempt from it": DEFAULT_QUOTA,
+    "The quota `'*'` applies": DEFAULT_QUOTA,
     "The former root disks": "services/vm/test_rebuild.py"
     "::test_former_root_disks_count_against_the_quota",
     "Stopped VMs count too": EXACTLY,
     "A running guest counts": "services/access/test_quotas.py"
     "::test_running_guest_counts_with_its_actual_size",
-    "that would exceed a limit is": EXACTLY,
     "above a new limit keeps": "services/access/test_quotas.py"
     "::test_tenant_above_a_new_limit_keeps_its_resources_and_may_shrink",
-    "previously unknown tenant": "services/access/test_quotas.py"
-    "::test_unknown_tenant_gives_a_warning",
-    "Roles and tenants are policies": "security/test_cedar.py"
-    "::test_default_policies_match_the_role_tables",
     "You can add your own policies": "services/access/test_policies.py"
     "::test_policy_applies_from_creation_until_deletion",
     "| `principal` |": "security/test_cedar.py"
@@ -186,23 +161,20 @@ PROMISES = {
     "| `context` |": "security/test_cedar.py::test_policy_context_has_the_hour_and_weekday_in_utc",
     "can remove its labels": "services/access/test_policies.py"
     "::test_label_protects_a_vm_only_if_removing_the_label_is_forbidden",
-    "**Authorization checks a call's effects**": OTHER_WAY,
+    "authorizes a call's effects": OTHER_WAY,
     "with `state: absent`": OTHER_WAY,
     "in check mode too": OTHER_WAY,
     "Creating a running VM": "system/permissions/test_actions.py"
     "::test_rename_is_authorized_on_both_names",
     "A policy on `ApplyVm` itself": "system/permissions/test_actions.py"
     "::test_policy_on_apply_vm_applies_to_all_its_effects",
-    "A caller that is forbidden `CreateVm`": OTHER_WAY,
-    "A permit for one of these": "system/permissions/test_actions.py"
+    "also stops clones, imports": OTHER_WAY,
+    "A permit for cloning": "system/permissions/test_actions.py"
     "::test_permit_for_clone_import_or_adopt_is_sufficient",
     "To move a VM to another tenant": "services/vm/test_tenant_transfer.py"
     "::test_policies_of_both_tenants_apply",
     "requires `MigrateVm`": "system/permissions/test_actions.py"
     "::test_vm_cannot_migrate_to_a_node_where_creating_it_is_forbidden",
-    "The policy on `n3` above": "system/permissions/test_actions.py"
-    "::test_vm_cannot_migrate_to_a_node_where_creating_it_is_forbidden",
-    "can watch its migrations": TABLE,
     "can confirm that a host is fenced": TABLE,
     "is authorized on both nodes": "state/replication/test_failover.py"
     "::test_audit_log_and_authorization_cover_both_nodes",
@@ -210,8 +182,7 @@ PROMISES = {
     "::test_host_is_off_requires_an_admin_and_a_vm_to_replace",
     "Old disks are listed for": "state/replication/test_failover.py"
     "::test_old_disk_is_listed_until_its_node_has_removed_it",
-    "can arm or disarm": TABLE,
-    "Its status and its plan": "scheduler/ha/test_coverage.py"
+    "the plan of high availability": "scheduler/ha/test_coverage.py"
     "::test_plan_of_a_tenant_names_no_foreign_vm",
     "A drain is authorized as if": DRAINS,
     "is the node named in the request": DRAINS,
@@ -221,14 +192,10 @@ PROMISES = {
     "::test_cloning_is_authorized_against_the_source_vm",
     "that cannot see an image": "system/permissions/test_actions.py"
     "::test_hash_gives_no_access_to_an_image_that_a_policy_hides",
-    "`--image-size` limits": EXTRA_LIMITS,
-    "`--saved-memory` limits": EXTRA_LIMITS,
-    "`--devices` limits": "daemon/recovery/test_tenants.py::test_devices_are_limited",
-    "list what a tenant owns": "daemon/recovery/test_tenants.py"
-    "::test_records_have_their_declared_fates",
+    "The size of an image is checked": EXTRA_LIMITS,
+    "The devices of stopped VMs": "daemon/recovery/test_tenants.py::test_devices_are_limited",
     "During a live restore in place": "state/access/test_transfer_guards.py"
     "::test_the_vm_that_a_live_restore_replaces_keeps_counting",
-    "Backups are limited by": BACKUP_QUOTA,
     "with the full size of its disks": BACKUP_QUOTA,
     "Backups of deleted VMs count": "backups/test_quota.py::test_which_backups_count",
     "A schedule is limited too": "services/backup/test_schedules.py"
@@ -241,7 +208,6 @@ PROMISES = {
     "needs a permit for the backup's VM": "system/permissions/test_resource_naming.py"
     "::test_a_permit_applies_however_a_backup_is_named",
     "recorded in the backup": NOT_SKIPPED,
-    "A denied call fails with": NOT_SKIPPED,
     "omits those that a policy denies": NOT_SKIPPED,
     "its former tenant may do": "system/permissions/test_resource_naming.py"
     "::test_the_old_tenant_keeps_its_backups_after_a_vm_changes_tenant",
@@ -253,14 +219,6 @@ PROMISES = {
     "also covers `DeleteOldDisk`": "system/permissions/test_resource_naming.py"
     "::test_an_old_disk_is_authorized_on_its_vm",
     "a denied read of an existing resource": NAMING,
-    "refers to an unknown action": "security/test_cedar.py"
-    "::test_error_is_reported_once_with_its_position",
-    "that can never match": "security/test_cedar.py::"
-    "test_condition_that_can_never_match_causes_a_warning",
-    "exceeds one of these limits": "security/test_cedar_limits.py"
-    "::test_text_beyond_the_limits_is_refused_with_its_position",
-    "compares 500 short names": "security/test_cedar_limits.py"
-    "::test_longest_list_of_names_is_validated_and_evaluated",
     "| size of a text |": "security/test_cedar_limits.py::test_size_limits_are_as_documented",
     **dict.fromkeys(
         ("| nesting of brackets", "| operators in a chain", "| `has` and `is` |", "| pattern of"),
@@ -271,7 +229,6 @@ PROMISES = {
         ("that an earlier version stored", "then names the policy"),
         "daemon/recovery/test_policy_advice.py::test_policy_beyond_the_limits_is_named_and_deleted",
     ),
-    "on every node": "services/access/test_policies.py::test_policy_applies_on_every_node",
     "A list call is authorized as a whole": "services/access/test_policies.py"
     "::test_list_is_authorized_once_not_per_item",
     "Policies do not apply to callers": "services/access/test_policies.py"
@@ -279,18 +236,10 @@ PROMISES = {
     "`limits.calls_per_second`": "security/test_rate_limit.py::"
     "test_burst_is_allowed_and_then_the_rate_applies",
     "Unix socket is not limited": NO_LIMIT,
-    "retry after that delay, for at most 30 seconds": "client/test_retry.py"
+    "for at most 30 seconds": "client/test_retry.py"
     "::test_rate_limited_call_is_retried_after_the_given_delay_within_the_budget",
     "The audit log records each change": "services/audit/test_audit.py"
     "::test_each_change_is_recorded_with_its_principal_and_fields",
-    "that tries to change or read": TRIED,
-    "logged once per resource": "security/audit/test_denied_reads.py"
-    "::test_distinct_resources_written_per_hour_are_limited",
-    "a record with their number": "security/audit/test_denied_reads.py"
-    "::test_first_denial_is_written_and_repeats_are_counted",
-    "Who deleted `web1`?": "cli/access/test_policy_quota.py::test_audit_log_is_listed_and_filtered",
-    "What did the contractor do?": FILTERS,
-    "Who tried to change": TRIED,
     "Reading the complete log requires": "services/audit/test_audit.py"
     "::test_only_auditors_and_admins_may_read_the_log",
     "A delegated token sees": ITS_LOG,
@@ -300,21 +249,15 @@ PROMISES = {
     "each name that it has had": "services/audit/test_search.py::test_vm_filter_follows_renames",
     "action whichever call caused it": "services/audit/test_outcomes.py"
     "::test_filter_finds_an_action_whichever_method_caused_it",
-    "Records give the old and new values": "services/audit/test_outcomes.py"
-    "::test_records_have_old_and_new_values_but_no_secret",
-    "have the result `attempted`": "services/audit/test_outcomes.py"
-    "::test_guest_command_that_never_ran_is_not_ok",
     "Records written before feature level 8": "services/audit/test_search.py"
     "::test_events_of_older_feature_levels_keep_their_old_format",
     "tamper detection is explained": "services/audit/test_audit.py"
     "::test_tampering_is_reported_by_the_api",
     "If teams share a token": "collection/modules/test_tenants.py"
     "::test_a_teardown_spares_another_tenant",
-    "The API's field `tenant`": "services/access/test_ownership.py"
+    "A request with `tenant` fails": "services/access/test_ownership.py"
     "::test_only_the_owner_changes_and_deletes",
-    "| VM, volume, security group,": "services/access/test_ownership.py"
-    "::test_only_the_owner_changes_and_deletes",
-    "| image, network, pool |": "services/access/test_ownership.py"
+    "It transfers an image": "services/access/test_ownership.py"
     "::test_only_the_owner_changes_and_deletes",
     "A deletion with `tenant`": "services/access/test_ownership.py"
     "::test_a_tenant_does_not_delete_a_network_of_all_tenants",
@@ -324,6 +267,21 @@ PROMISES = {
     "::test_a_move_needs_more_than_the_permission_to_resize",
     "`token_expiring`": "daemon/recovery/test_host_advice.py"
     "::test_expired_client_certificate_is_revoked",
+    "A team connects with a token, whose": TABLE,
+    "does this for a list of teams": "collection/usage/test_example_site.py"
+    "::test_the_site_is_built_once",
+    "name a caller as follows": TABLE,
+    "[rules for each call]": OTHER_WAY,
+    "can set a default and a maximum": VM_LIMITS,
+    "A new VM without its own limit": VM_LIMITS,
+    "above a new maximum keeps": EXISTING_VM,
+    "brings along are lowered": EXISTING_VM,
+    "Without `--max-cpu-weight`": "services/access/test_vm_limits.py"
+    "::test_any_quota_keeps_a_tenant_at_the_normal_weight",
+    "with a maximum rate cannot use it": "services/access/test_vm_limits.py"
+    "::test_a_tenant_can_neither_exceed_nor_remove_a_limit",
+    "with `--dedicated-cpus`": "state/placement/test_dedicated_cpus.py"
+    "::test_a_quota_allows_only_its_number_of_dedicated_cpus",
 }
 COLLECTION = "ansible_collections/blixard/core/tests/unit/plugins/module_utils/test_vm.py"
 
@@ -333,6 +291,8 @@ def sentences() -> list[str]:
     page = (ROOT / "docs/operations/access-control.md").read_text()
     # The last section is a procedure, which tests/daemon/recovery/test_tenants.py carries out.
     page = page.partition("\n## Review and remove a tenant\n")[0]
+    design = (ROOT / "docs/design/access-control.md").read_text()
+    page += "\n" + design.partition("\n## Rules in detail\n")[2]
     found: list[str] = []
     for block in re.sub(r"^```.*?^```\n", "", page, flags=re.S | re.M).split("\n\n"):
         lines = [line for line in block.strip().splitlines() if not line.startswith("#")]
