@@ -77,7 +77,7 @@
         vcpus: "{{ item.database.vcpus | default(1) }}"
         memory: "{{ item.database.memory | default('1GiB') }}"
         cpu_weight: "{{ database_cpu_weight }}"
-        disk: 10GiB
+        disk: "{{ site_root_disk_size }}"
         disks: [{volume: "{{ item.name }}-data", size: "{{ item.database.volume_size }}"}]
         nics: [{network: "{{ item.name }}"}]
         security_groups: ["{{ item.name }}-db"]
@@ -103,7 +103,7 @@
           tenant: "{{ item.name }}"
           image: "{{ site_image }}"
           memory: 512MiB
-          disk: 10GiB
+          disk: "{{ site_root_disk_size }}"
           nics: [{network: "{{ site_lan }}"}, {network: "{{ item.name }}"}]
           security_groups: ["{{ item.name }}-web"]
           placement: {prefer_apart: ["{{ item.name }}-web"]}

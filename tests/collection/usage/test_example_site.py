@@ -27,13 +27,20 @@ from tests.collection.usage.manual_files import user_shell
 from tests.support.notifications import PASSWORD, USERNAME, MailServer
 from tests.support.programs.ansible_variables import FAST_STARTUP
 from tests.support.ssh.public_keys import public_key
+from tests.support.waiting import until
 from tests.system.lab.tutorial_reader import tutorial_steps
 
 *COPY, PREVIEW, BUILD, LIST_VMS = tutorial_steps()[10].splitlines()
 ADD_TEAM = tutorial_steps()[11]
 SHOP, BLOG = {"shop-db", "shop-web1", "shop-web2"}, {"blog-web1"}
 MODULE_ARGUMENTS = re.compile(r"""'\{"ANSIBLE_MODULE_ARGS".*\}'""")
+SMALL_DISK = "16MiB"
 GuestTasks = dict[str, list[dict[str, Any]]]
+
+
+def with_small_volumes(text: str) -> str:
+    """Replicating fake disks of the example's size would take most of the test's time."""
+    return re.sub(r"(?<=volume_size: )\w+", SMALL_DISK, text)
 
 
 @pytest.fixture
@@ -108,9 +115,16 @@ async def administrator(cluster: Cluster, mail_server: MailServer, tmp_path: Pat
 
     created = Administrator(tmp_path, endpoint)
     await created.run(*COPY)
-    mail = {"site_smtp_host": "127.0.0.1", "site_smtp_port": mail_server.port}
-    mail |= {"vault_smtp_username": USERNAME, "vault_smtp_password": PASSWORD}
-    (tmp_path / "site/inventory/group_vars/all/vault.yml").write_text(yaml.safe_dump(mail))
+    variables = {
+        "site_root_disk_size": SMALL_DISK,
+        "site_smtp_host": "127.0.0.1",
+        "site_smtp_port": mail_server.port,
+        "vault_smtp_username": USERNAME,
+        "vault_smtp_password": PASSWORD,
+    }
+    teams = tmp_path / "site/inventory/group_vars/all/teams.yml"
+    teams.write_text(with_small_volumes(teams.read_text()))
+    teams.with_name("vault.yml").write_text(yaml.safe_dump(variables))
     return created
 
 
@@ -142,12 +156,13 @@ async def test_a_third_team_is_added_and_a_web_server_removed(
     await administrator.run(BUILD, LIST_VMS)
     token = (administrator.tokens / "shop.token").read_text()
 
-    assert await administrator.run(ADD_TEAM) == {"localhost", "wiki-web1", "wiki-db"}
+    add_team = with_small_volumes(ADD_TEAM)
+    assert await administrator.run(add_team) == {"localhost", "wiki-web1", "wiki-db"}
     assert await administrator.vms_of("wiki") == {"wiki-web1", "wiki-db"}
     assert (administrator.tokens / "shop.token").read_text() == token
     assert await administrator.run(PREVIEW) == set()
 
-    assert await administrator.run(ADD_TEAM.replace(", {name: shop-web2}", "")) == {"localhost"}
+    assert await administrator.run(add_team.replace(", {name: shop-web2}", "")) == {"localhost"}
     assert await administrator.vms_of("shop") == SHOP - {"shop-web2"}
     assert await administrator.vms_of("blog") == BLOG
 
@@ -168,8 +183,13 @@ async def check_site(client: AsyncClient, guest_tasks: GuestTasks) -> None:
     database = vms["shop-db"].spec
     assert (database.ha, database.protect.copies, database.cpu_weight) == ("restart", 1, 400)
     assert [(volume.name, volume.size_mib) for volume in await client.volumes()] == [
-        ("shop-data", 10240)
+        ("shop-data", 16)
     ]
+    await until(
+        lambda: client.vm("shop-db"),
+        "the database has a replica",
+        holds=lambda vm: vm.status.protection and vm.status.protection.taken_at_ms,
+    )
 
     networks = {network.spec.name: network.spec.tenant for network in await client.networks()}
     assert networks == {"lan": "", "shop": "shop", "blog": "blog"}

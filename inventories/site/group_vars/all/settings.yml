@@ -1,6 +1,7 @@
 ---
 site_image: debian:13
 site_postgresql_version: 17 # the version that this image installs
+site_root_disk_size: 10GiB
 site_ssh_keys: [~/.ssh/id_ed25519.pub] # for the teams that have no ssh_keys of their own
 site_lan: lan # the network on which clients reach the web servers
 
