@@ -324,7 +324,7 @@ FIELDS: tuple[Field, ...] = (
         help=(
             "Network interfaces. Network 'user' allows only outbound connections through the "
             "host. Network 'nat' also lets its VMs reach each other, and lets the host reach "
-            "them. Other networks are bridges named in the node's configuration. A MAC address is "
+            "them. Other networks are bridges, VLANs or VXLAN networks. A MAC address is "
             "unique in the cluster; if it is omitted, the interface on that network keeps its "
             "address, or an address is generated. The same applies to the IPv4 address on 'nat', "
             "which the guest gets by DHCP and keeps when the VM migrates. Forwards are TCP ports "
@@ -1269,7 +1269,7 @@ FIELDS: tuple[Field, ...] = (
             "With standard, the guest does not reach its host's loopback address. Outside the "
             "tenant default, it also does not reach other tenants on nat, and cannot use the "
             "address of another VM or a gateway. Only an administrator can select none, which VMs "
-            "from before version 0.20.0 have."
+            "from before version 0.20.0 have. On the network user, a change needs a restart."
         ),
         example="none",
         change=Change.LIVE,
@@ -1287,7 +1287,7 @@ FIELDS: tuple[Field, ...] = (
         type=FieldType.BOOLEAN,
         help=(
             "Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and "
-            "the host's guests on nat. Only an administrator can set this."
+            "the host's guests on nat, from its next start. Only an administrator can set this."
         ),
         example="true",
         change=Change.LIVE,
