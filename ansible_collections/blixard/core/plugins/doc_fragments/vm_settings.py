@@ -147,8 +147,8 @@ options:
     description:
       - With standard, the guest does not reach its host's loopback address. Outside the tenant default,
         it also does not reach other tenants on nat, and cannot use the address of another VM or a gateway.
-        Only an administrator can select none, which VMs from before version 0.20.0 have. A change applies
-        to a running guest immediately.
+        Only an administrator can select none, which VMs from before version 0.20.0 have. On the network
+        user, a change needs a restart. A change applies to a running guest immediately.
       - The default for a new VM is V(standard).
     type: str
     choices:
@@ -158,7 +158,8 @@ options:
   allow_host_loopback:
     description:
       - Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and the host's
-        guests on nat. Only an administrator can set this. A change applies to a running guest immediately.
+        guests on nat, from its next start. Only an administrator can set this. A change applies to a
+        running guest immediately.
     type: bool
     version_added: 0.20.0
   disk_rate_limit:
