@@ -7,7 +7,8 @@ A failover therefore requires one of the following:
 
 - An operator confirms that the old node's host is off.
 - The old node confirms that the guest is off and cannot start, as it does in a handover.
-- The old node's lease has expired while the VM was armed.
+- The old node's lease has expired while the VM was armed. If a pool's locks cannot fence, the
+  host's BMC must also have confirmed that the host is off.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
 the set of files that a VM left on its previous node in a failover.
@@ -113,6 +114,7 @@ def _check_automatic(state: ClusterState, vm: VmRecord, body: RecoverVm) -> bool
         raise Refused(Code.CONFLICT, f"node {vm.node} has not ended the guest of VM {vm.name} yet")
     if handover.is_automatic:
         automatic.check_enabled(state, vm)
+        automatic.check_powered_off(state, vm)
     return handover.is_automatic
 
 

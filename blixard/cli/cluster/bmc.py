@@ -73,8 +73,9 @@ async def set_(
         bool,
         typer.Option(
             "--power-off",
-            help="Allow the leader to cut the power if the host has no watchdog and loses its "
-            "lease. This also stops the host's VMs that have no high availability.",
+            help="Allow the leader to cut the power if the host loses its lease, and has no "
+            "watchdog or has armed VMs on a pool such as OCFS2. This also stops the host's VMs "
+            "that have no high availability.",
         ),
     ] = False,
 ) -> None:

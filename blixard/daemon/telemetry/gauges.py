@@ -15,7 +15,6 @@ from blixard.consensus.raft.membership import RaftStatus
 from blixard.images.store import ImageStore
 from blixard.model.balancing import LoadEvaluation
 from blixard.model.errors import BlixardError
-from blixard.model.ha import LeaseState
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.replicated.health import NodeHealth
 from blixard.model.schedule import ScheduledVm
@@ -123,9 +122,7 @@ def update_replication_gauges(
 async def update_ha_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
     """Update the gauges of high availability. Every node reports the whole cluster."""
     metrics.ha.armed.set(not state.ha_disarmed)
-    metrics.ha.expired_leases.set(
-        sum(lease.state is LeaseState.EXPIRED for lease in state.leases.values())
-    )
+    metrics.ha.expired_leases.set(sum(lease.has_expired for lease in state.leases.values()))
     # Use a thread, because `host_losses` simulates the failure of each host, which involves all
     # VMs.
     metrics.ha.set_losses(await compute(host_losses, state, now_ms))

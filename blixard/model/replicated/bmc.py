@@ -36,7 +36,8 @@ class BmcSettings(Value, frozen=True):
     :param ca_certificate: for Redfish, the certificate (PEM) to trust instead of the system's CAs.
     :param insecure: for Redfish, skip the verification of the BMC's certificate.
     :param cipher_suite: for IPMI; 0 leaves the choice to ipmitool.
-    :param power_off: allow the leader to cut the power of a host that has no watchdog.
+    :param power_off: allow the leader to cut the power of a host that has lost its lease, if the
+        host has no watchdog, or an armed VM on a pool whose locks cannot fence.
     """
 
     agent: FenceAgent = FenceAgent.REDFISH

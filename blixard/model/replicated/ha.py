@@ -59,7 +59,7 @@ class LeaseRecord(Value, frozen=True):
     :param watchdog_ms: the time until the watchdog resets the host; 0 if there is no watchdog.
     :param turn: counts the node's `DisarmVms` and `ReleaseLease` commands, so that a delayed
         `ArmVms` can be refused.
-    :param fenced_by: the evidence for the expiry; meaningful only in state EXPIRED.
+    :param fenced_by: the evidence for the expiry; meaningful only if `has_expired`.
     :param outage: set while the node has not returned since an outage of the cluster.
     :param wait_ended: whether an operator has ended the wait for the missing host.
     :param expired_age_ms: when the lease expired, on the cluster's monotonic clock.
@@ -90,6 +90,17 @@ class LeaseRecord(Value, frozen=True):
     def has_open_failure(self) -> bool:
         """Whether the node has given no sign of life since the newest failure of its host."""
         return self.failures is not UNSET and self.failures[-1].renewal == self.renewal
+
+    @property
+    def has_expired(self) -> bool:
+        """Whether the lease has expired. A ban that follows the expiry does not undo it."""
+        was_banned_later = self.state is LeaseState.BANNED and self.expired_age_ms is not UNSET
+        return self.state is LeaseState.EXPIRED or was_banned_later
+
+    @property
+    def is_confirmed_off(self) -> bool:
+        """Whether the host's BMC has reported "off" since the node's last sign of life."""
+        return self.state is LeaseState.EXPIRED and self.fenced_by is FencedBy.BMC
 
     @property
     def fences_itself(self) -> bool:
@@ -162,7 +173,7 @@ class BanRenewals(Value, frozen=True, tag="ban_renewals"):
     """Refuses a node's renewals from now on, so that the leader may cut the host's power.
 
     The command is refused if the node's newest renewal is not `renewal`. `ExpireLease` or `LiftBan`
-    ends the ban.
+    ends the ban. A lease that has expired by its timeout stays expired during and after the ban.
     """
 
     node: str
@@ -180,7 +191,8 @@ class ExpireLease(Value, frozen=True, tag="expire_lease"):
     """Records that a node is fenced. Refused if the node's newest renewal is not `renewal`.
 
     For `FencedBy.BMC`, the proposer must read `renewal` before it asks the BMC, so that the command
-    is refused if the host boots and renews its lease after the BMC's answer.
+    is refused if the host boots and renews its lease after the BMC's answer. The answer may
+    also follow an expiry by timeout, which is not enough for a VM that needs power fencing.
     """
 
     node: str

@@ -2,7 +2,7 @@
 
 The leader asks the BMC when the node stops renewing its lease. If the BMC does not respond, refuses
 a command, or has not been verified to belong to that host, the lease can expire only by its normal
-timeout.
+timeout. That is not enough for a VM that needs power fencing, so the leader then keeps asking.
 
 Before the leader cuts a host's power, it *bans* the node: the cluster then refuses the node's
 renewals.
@@ -52,7 +52,10 @@ async def _fence(ports: BmcPorts, bmc: BmcRecord, query: BmcQuery) -> str:
     """Expire the lease if the host is off or can be powered off. Return the metric's label."""
     login, result = ports.login(bmc), "off"
     if not await controller.is_off(login, bmc.hardware_id):
-        if not (query.may_power_off and bmc.may_power_off):
+        # An answer can take a while, during which an operator may have withdrawn the permission.
+        current = ports.state().bmcs.get(query.node)
+        is_allowed = current and current.revision == bmc.revision and current.may_power_off
+        if not (query.may_power_off and is_allowed):
             return "on"
         ban = await ports.propose(BanRenewals(node=query.node, renewal=query.renewal))
         if ban.code is not None:

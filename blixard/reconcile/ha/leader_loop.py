@@ -89,7 +89,7 @@ class HaPorts:
 
     `age_ms` reads the cluster-wide monotonic clock. `ask_bmc` queries the BMC, if any, of a node
     that has stopped renewing its lease, and proposes the lease's expiry if the host is off.
-    `ask_bmc` may also cut the power of a host that cannot fence itself.
+    `ask_bmc` may also cut the power of a host whose VMs cannot fail over otherwise.
     """
 
     state: Callable[[], ClusterState]

@@ -42,7 +42,8 @@ from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_reason
 from blixard.state.pools.disks import disks_of
-from blixard.state.pools.fencing import report_of, verdict
+from blixard.state.pools.fencing import report_of
+from blixard.state.pools.power_fencing import verdict
 from blixard.state.vm.empty_pools import accept_command, affected_disks
 
 _log = structlog.get_logger(__name__)
@@ -283,7 +284,8 @@ class PoolLoop:
         """Propose a report that has changed. Return whether this node can use the pool."""
         ports, node, name = self._ports, self._ports.node, pool.spec.name
         is_usable = node in pool.verified and not report.problem
-        self._metrics.update(name, report, verdict(pool, node).fencing, is_usable=is_usable)
+        fencing = verdict(ports.state(), pool, node).fencing
+        self._metrics.update(name, report, fencing, is_usable=is_usable)
         recorded = pool.reports.get(node)
         if seen or needs_report(recorded, report):
             if report.problem:

@@ -27,7 +27,7 @@ def shut_down_nodes(state: ClusterState) -> frozenset[str]:
 def keeps_quorum(state: ClusterState, *nodes: str) -> bool:
     """Return whether the voters that are reachable now would have a quorum without these nodes."""
     voters = [member.name for member in state.voters()]
-    fenced = [node for node, lease in state.leases.items() if lease.state is LeaseState.EXPIRED]
+    fenced = [node for node, lease in state.leases.items() if lease.has_expired]
     lost = {*nodes, *fenced, *shut_down_nodes(state)}
     left = [name for name in voters if name not in lost and not unreachable_since(state, name)]
     return 2 * largest_quorum(state, left) > len(voters)

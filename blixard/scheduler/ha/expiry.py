@@ -17,14 +17,15 @@ from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
+from blixard.state.pools import power_fencing
 
 
 class BmcQuery(Value, frozen=True):
     """A silent node whose BMC, if it has one, should be asked for the power state.
 
     The answer "off" justifies ``ExpireLease(node, renewal, FencedBy.BMC)``. `may_power_off` means
-    that the node has been silent for longer than its lease lasts, and cannot fence itself. The
-    leader may then ban the node's renewals and cut the power.
+    that the node has been silent for longer than its lease lasts, and that only a power-off lets
+    its VMs fail over. The leader may then ban the node's renewals and cut the power.
     """
 
     node: str
@@ -44,7 +45,8 @@ def plan_expiries(
     commands: list[ExpireLease | LiftBan] = [
         ExpireLease(node=lease.node, renewal=lease.renewal)
         for lease, silence_ms in _overdue_leases(state, watch, timings)
-        if lease.fences_itself and silence_ms >= fencing_wait_ms(lease, timings)
+        if lease.fences_itself and not lease.has_expired
+        if silence_ms >= fencing_wait_ms(lease, timings)
     ]
     banned = sorted(
         node for node, lease in state.leases.items() if lease.state is LeaseState.BANNED
@@ -66,7 +68,9 @@ def plan_bmc_queries(state: ClusterState, watch: LeaseWatch, timings: HaTimings)
         BmcQuery(
             node=lease.node,
             renewal=lease.renewal,
-            may_power_off=not lease.fences_itself
+            # A host with a watchdog keeps its power until the lease has expired, so that a faulty
+            # BMC cannot delay the VMs for which the expiry is enough.
+            may_power_off=(lease.has_expired or not lease.fences_itself)
             and silence_ms >= lease.lease_ms + timings.margin_ms
             and not cluster_brake(state, watch),
         )
@@ -82,8 +86,9 @@ def _overdue_leases(
 ) -> Iterator[tuple[LeaseRecord, int]]:
     """Yield each lease that may need a BMC query or an expiry, with its node's silence.
 
-    Nodes without armed VMs are skipped. A node gets a grace period after a clean host shutdown, or
-    after the cluster had no leader for a long time. That period is subtracted from the silence.
+    Nodes without armed VMs are skipped, and so are expired leases unless a VM needs power fencing.
+    A node gets a grace period after a clean host shutdown, or after the cluster had no leader for a
+    long time. That period is subtracted from the silence.
     """
     since_ms = watch.leader_since_ms
     if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:
@@ -92,5 +97,6 @@ def _overdue_leases(
         lease = state.leases[node]
         silence_ms = watch.silence_ms(node, lease.renewal)
         grace_ms = grace.grace_ms(lease, watch, timings)
-        if silence_ms >= grace_ms and lease.state is not LeaseState.EXPIRED:
+        is_fenced = lease.has_expired and not power_fencing.is_needed(state, node)
+        if silence_ms >= grace_ms and not is_fenced:
             yield lease, silence_ms - max(grace_ms, grace.extension_ms(lease))

@@ -33,7 +33,7 @@ from blixard.state.ha import pool_reservation, requirements
 from blixard.state.ha.host_failures import unstable_nodes
 from blixard.state.ha.leases import is_restarting
 from blixard.state.placement.capacity import free_capacity
-from blixard.state.pools import ceph_clients
+from blixard.state.pools import ceph_clients, power_fencing
 from blixard.state.pools.failover import fencing_blocker
 
 NOT_ARMED = "the VM's node has not armed the VM"
@@ -198,7 +198,7 @@ def leases_awaiting_failover(state: ClusterState) -> list[LeaseRecord]:
     return [
         lease
         for lease in state.leases.values()
-        if lease.state is LeaseState.EXPIRED and lease.node in state.armed_by_node
+        if lease.has_expired and lease.node in state.armed_by_node
     ]
 
 
@@ -216,8 +216,14 @@ def plan_failovers(
         )
         if watch.silence_ms(lease.node, lease.renewal) < data_loss_wait_ms(lease, watch, timings):
             assignments = [found for found in assignments if not found.may_lose_data]
-        if possible := [assignment for assignment in assignments if assignment.target]:
-            unfinished = [found.vm for found in possible if found.starts]
+        placed = [found for found in assignments if found.target]
+        if possible := [
+            found for found in placed if not power_fencing.awaits_power_off(state, found.vm)
+        ]:
+            # A VM that waits for a power-off keeps its turn only as long as a slow start would.
+            keeps_turn = age_ms - (lease.expired_age_ms or 0) < timings.start_timeout_ms
+            in_order = placed if keeps_turn else possible
+            unfinished = [found.vm for found in in_order if found.starts]
             unfinished += starting_vms(state, lease.node, age_ms, timings)
             orders = lowest_orders((vm.owner, vm.spec.autostart_order) for vm in unfinished)
             commands += [
@@ -238,7 +244,7 @@ def _deletions(state: ClusterState, node: str) -> list[Assignment]:
         choose_target(state, vm, state.clock_ms)
         for vm in in_start_order(state, vms)
         if vm.is_armed and vm.spec.ha is HaMode.RESTART and vm.moving is UNSET
-        if ceph_clients.is_complete(state, vm)
+        if ceph_clients.is_complete(state, vm) and not power_fencing.awaits_power_off(state, vm)
     )
     return [
         found for found in assignments if found.target and not is_restarting(state, found.target)

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from blixard.model.ha import LeaseState
-from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes
 from blixard.scheduler.ha import grace
@@ -15,6 +13,7 @@ from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes.log_disks import slowest_needed_voter
+from blixard.state.pools import power_fencing
 from blixard.state.pools.ceph_clients import blocklisted_disks
 from blixard.state.pools.fencing import mount_of
 from blixard.state.pools.locks import describe_lock_expiry, lock_expiry_seconds, shared_pools_of
@@ -23,6 +22,8 @@ START_SECONDS = 2
 """The time to promote a small replica, define the domain and start QEMU."""
 BLOCKLIST_SECONDS = 3
 """The time to add the old guest's Ceph clients to the blocklist, and to break their locks."""
+POWER_OFF_SECONDS = 15
+"""The time for a BMC to cut the power, and to report that the host is off."""
 FLUSHES_PER_FAILOVER = 6
 """The flushes of a failover: three commits in a row, each behind a flush in progress."""
 READ_BYTES_PER_SECOND = 200 << 20
@@ -44,9 +45,9 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     The estimate assumes that the node's lease runs out, because a BMC may be unreachable too.
     After an outage of the cluster, the time counts from the return of the quorum.
     """
-    if not target or (lease := state.leases.get(vm.node)) is None:
+    if not target or vm.node not in state.leases:
         return FailoverTime()
-    estimate = _time_with_fast_log(state, vm, target, lease)
+    estimate = _time_with_fast_log(state, vm, target)
     if (slow := slowest_needed_voter(state, [vm.node])) is None:
         return estimate
     reason = f"without node {vm.node}, {slow.describe()}"
@@ -58,10 +59,8 @@ def expected_failover_time(state: ClusterState, vm: VmRecord, target: str) -> Fa
     )
 
 
-def _time_with_fast_log(
-    state: ClusterState, vm: VmRecord, target: str, lease: LeaseRecord
-) -> FailoverTime:
-    seconds = max(_waits_ms(lease, vm, target)) // 1000 + START_SECONDS
+def _time_with_fast_log(state: ClusterState, vm: VmRecord, target: str) -> FailoverTime:
+    seconds = max(_waits_ms(state, vm, target)) // 1000 + START_SECONDS
     if blocklisted_disks(state, vm):
         seconds += BLOCKLIST_SECONDS
     if vm.location.is_shared:
@@ -80,21 +79,30 @@ def _time_with_fast_log(
 def remaining_wait_seconds(state: ClusterState, vm: VmRecord, target: str, now_ms: int) -> int:
     """Estimate the time that is left until the VM of a missing host fails over to `target`."""
     lease = state.leases[vm.node]
-    expiry_ms, data_loss_ms = _waits_ms(lease, vm, target)
-    wait_ms = data_loss_ms if lease.state is LeaseState.EXPIRED else max(expiry_ms, data_loss_ms)
+    fencing_ms, data_loss_ms = _waits_ms(state, vm, target)
+    is_fenced = lease.has_expired and not awaits_bmc(state, vm)
+    wait_ms = data_loss_ms if is_fenced else max(fencing_ms, data_loss_ms)
     since_ms = lease.outage.since_ms if lease.outage else lease.renewed_at_ms
     return max(wait_ms - max(now_ms - since_ms, 0), 0) // 1000
 
 
-def _waits_ms(lease: LeaseRecord, vm: VmRecord, target: str) -> tuple[int, int]:
-    """Return the time until the lease expires, and the time for which the VM's data is awaited."""
-    watch = LeaseWatch()
+def awaits_bmc(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the VM of a failed host cannot fail over without an answer of the BMC."""
+    lease = state.leases[vm.node]
+    has_no_timeout = not (lease.fences_itself or lease.has_expired)
+    return has_no_timeout or power_fencing.awaits_power_off(state, vm)
+
+
+def _waits_ms(state: ClusterState, vm: VmRecord, target: str) -> tuple[int, int]:
+    """Return the time until the guest is fenced, and the time for which its data is awaited."""
+    lease, watch = state.leases[vm.node], LeaseWatch()
     timings = timings_for_lease(
         lease.lease_ms, cold_start_wait_ms=lease.outage.wait_ms if lease.outage else 0
     )
     grace_ms = max(grace.grace_ms(lease, watch, timings), grace.extension_ms(lease))
+    power_off_ms = POWER_OFF_SECONDS * 1000 if awaits_bmc(state, vm) else 0
     return (
-        grace_ms + fencing_wait_ms(lease, timings),
+        grace_ms + fencing_wait_ms(lease, timings) + power_off_ms,
         grace.data_loss_wait_ms(lease, watch, timings) if grace.may_lose_data(vm, target) else 0,
     )
 

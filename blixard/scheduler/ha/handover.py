@@ -32,6 +32,7 @@ from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.leases import is_restarting
 from blixard.state.liveness import unreachable_reason
+from blixard.state.pools import power_fencing
 from blixard.state.vm.handover import busy_reason
 
 HandoverCommand = BeginHandover | CancelHandover | RecoverVm | BeginMigration | CancelOperation
@@ -71,7 +72,7 @@ def assign_down_vm(
 ) -> Assignment:
     """Return the target of a highly available VM that has a fault or is being handed over."""
     handover = vm.current_handover
-    reason = cluster_brake(state, LeaseWatch())
+    reason = cluster_brake(state, LeaseWatch()) or _power_fencing_blocker(state, vm)
     has_lost_network = _has_only_lost_network(state, vm)
     if handover is None and has_lost_network and vm.moving:
         reason = reason or _guard_blocker(state, vm.node)  # The migration can be cancelled.
@@ -240,6 +241,12 @@ def _guard_blocker(state: ClusterState, node: str) -> str:
     if lease is None or not lease.guard or lease.state is not LeaseState.ACTIVE:
         return f"node {node} has no active guard that could end the guest"
     return unreachable_reason(state, node)
+
+
+def _power_fencing_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """A hung libvirtd can launch the guest after its handover, and no lock would then stop it."""
+    pool = power_fencing.pool_of(state, vm)
+    return pool and f"only a power-off of host {vm.node} fences a guest on pool {pool}"
 
 
 def _hung_pool_blocker(state: ClusterState, vm: VmRecord) -> str:

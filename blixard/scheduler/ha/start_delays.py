@@ -5,7 +5,6 @@ from __future__ import annotations
 from itertools import groupby
 from typing import NamedTuple
 
-from blixard.model.ha import LeaseState
 from blixard.model.replicated.records import VmRecord
 from blixard.model.start_order import awaited_tenants
 from blixard.scheduler.ha.failover import starting_vms, starts
@@ -24,7 +23,7 @@ def start_delays(state: ClusterState, node: str) -> dict[str, StartDelay]:
     """Return the wait of each armed VM of a node that starts after a failover, by UUID."""
     # A tenant's view hides the VMs of the default tenant, which delay that tenant's VMs too.
     vms = [vm for vm in ClusterState.vms_on(state, node) if vm.is_armed and starts(state, vm)]
-    if (lease := state.leases.get(node)) is not None and lease.state is LeaseState.EXPIRED:
+    if (lease := state.leases.get(node)) is not None and lease.has_expired:
         vms += starting_vms(state, node, state.age_ms, TIMINGS)
     waits: dict[str, StartDelay] = {}
     ends: dict[str, StartDelay] = {}

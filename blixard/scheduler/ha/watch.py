@@ -12,7 +12,6 @@ surviving hosts have booted meanwhile. The restart of a daemon earns a missing n
 from __future__ import annotations
 
 from blixard.model.base import Value
-from blixard.model.ha import LeaseState
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.cluster import ClusterState
 from blixard.state.ha.host_failures import has_missed_cold_start
@@ -100,7 +99,7 @@ def observe(
             sightings[node] = old
             continue
         back_at = lease.renewal + _RENEWALS_AFTER_OUTAGE if after_outage else old and old.back_at
-        if after_outage and lease.state is LeaseState.EXPIRED:
+        if after_outage and lease.has_expired:
             back_at = 0  # The node had failed before the outage, so its failovers continue.
         sightings[node] = Sighting(renewal=lease.renewal, since_ms=now_ms, back_at=back_at or 0)
     leader_since_ms = watch.leader_since_ms

@@ -14,7 +14,6 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from blixard.model.errors import BlixardError
-from blixard.model.ha import LeaseState
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import ReplicaFault
 from blixard.model.volume import MIB
@@ -190,7 +189,7 @@ def _replica_node_blocker(
     # Check the lease too, because a lease can expire before its node is marked unreachable. A VM
     # that has just failed over could otherwise choose the failed node for its new replica.
     lease = state.leases.get(node)
-    if lease and lease.state is LeaseState.EXPIRED and not (replica and replica.is_whole):
+    if lease and lease.has_expired and not (replica and replica.is_whole):
         return f"the lease of node {node} has expired"
     unhealthy = (
         ""

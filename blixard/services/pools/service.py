@@ -32,7 +32,7 @@ from blixard.services.validation.pools import FIELDS
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.nodes.restore_pause import refuse_in_rehearsal
-from blixard.state.pools import disks, fencing
+from blixard.state.pools import disks, fencing, power_fencing
 from blixard.state.pools.records import fixed_fields
 from blixard.state.vm.empty_pools import empty_nodes
 
@@ -202,7 +202,7 @@ def _nodes(state: ClusterState, pool: PoolRecord) -> list[PoolNode]:
     for node in filter(pool.spec.includes, sorted(state.nodes)):
         report = pool.reports.get(node, PoolReport())
         problem = unreachable_reason(state, node) or disks.problem_on(pool, node)
-        mount, verdict = fencing.mount_of(pool, node), fencing.verdict(pool, node)
+        mount, verdict = fencing.mount_of(pool, node), power_fencing.verdict(state, pool, node)
         nodes.append(
             PoolNode(
                 node=node,

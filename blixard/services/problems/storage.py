@@ -21,7 +21,7 @@ from blixard.services.problems.facts import ASK_ADMINISTRATOR, Facts
 from blixard.services.problems.text import join_names, join_reasons
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
-from blixard.state.pools import disks, fencing, space_users
+from blixard.state.pools import disks, power_fencing, space_users
 from blixard.state.replication.last_copies import disks_at_risk_reason, is_needed
 from blixard.state.replication.old_disk_contents import ROOT, disk_pools
 from blixard.state.replication.old_disks import disks_using_space
@@ -176,7 +176,8 @@ def _unsafe(
 ) -> Iterator[Problem]:
     causes, remedies = {}, set()
     for node in nodes:
-        if (verdict := fencing.verdict(pool, node)).fencing is PoolFencing.UNSAFE:
+        verdict = power_fencing.verdict(facts.state, pool, node)
+        if verdict.fencing is PoolFencing.UNSAFE:
             causes[node], _, remedy = verdict.reason.partition(": ")
             remedies.add(remedy)
     if causes:

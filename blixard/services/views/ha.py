@@ -14,7 +14,11 @@ from blixard.scheduler import faults
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.coverage import host_loss_blocker, keeps_quorum
 from blixard.scheduler.ha.failover import Assignment
-from blixard.scheduler.ha.failover_time import expected_failover_time, remaining_wait_seconds
+from blixard.scheduler.ha.failover_time import (
+    awaits_bmc,
+    expected_failover_time,
+    remaining_wait_seconds,
+)
 from blixard.scheduler.ha.forecast import TIMINGS, forecast_host, forecast_vm
 from blixard.scheduler.ha.handover import assign_down_vm
 from blixard.scheduler.ha.remedies import fault_remedy
@@ -144,7 +148,7 @@ def _node_blocker(state: ClusterState, node: str) -> str:
     lease = state.leases.get(node)
     if blocker := cluster_blocker(state):
         return blocker
-    if lease is not None and lease.state is LeaseState.EXPIRED:
+    if lease is not None and lease.has_expired:
         return ""
     if lease is not None and lease.state is LeaseState.RELEASED:
         return f"blixardd was stopped on node {node}, which disarms the node's VMs"
@@ -207,7 +211,7 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now
         ha_state, message = HaState.WAITING if is_stuck else HaState.FAILING_OVER, vm.report.message
     elif not has_failed:
         ha_state, message = _state_on_working_host(state, vm, problem)
-    elif problem:
+    elif problem := problem or _overdue_bmc(state, assignment, now_ms):
         ha_state = HaState.WAITING
         message = (
             f"{problem}. The VM waits for node {vm.node}. If that host is off, 'blixard vm recover "
@@ -235,6 +239,14 @@ def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str, now
     )
 
 
+def _overdue_bmc(state: ClusterState, assignment: Assignment, now_ms: int) -> str:
+    """Say that the VM's failover lacks only an answer that the BMC should have given by now."""
+    vm = assignment.vm
+    if not awaits_bmc(state, vm) or remaining_wait_seconds(state, vm, assignment.target, now_ms):
+        return ""
+    return f"the BMC of node {vm.node} has not confirmed that the host is off"
+
+
 def _state_on_working_host(state: ClusterState, vm: VmRecord, problem: str) -> tuple[HaState, str]:
     """Return the state and its message. A VM that should run but does not is never protected."""
     if faults.should_run(state, vm) and not vm.moving:
@@ -253,7 +265,7 @@ def _order_message(delay: StartDelay) -> str:
 
 def _progress_message(state: ClusterState, node: str, wait_seconds: int, delay: StartDelay) -> str:
     lease = state.leases[node]
-    if lease.state is LeaseState.EXPIRED and not wait_seconds:
+    if lease.has_expired and not wait_seconds:
         return _order_message(delay)
     if not is_awaited(state, lease):
         cause = f"node {node} is not fenced yet"

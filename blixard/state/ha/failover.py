@@ -10,7 +10,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
-from blixard.model.ha import HaMode, LeaseState
+from blixard.model.ha import HaMode
 from blixard.model.replicated.handover import FailoverAttempt
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
@@ -18,7 +18,7 @@ from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.outcome import Refused
-from blixard.state.pools import ceph_clients
+from blixard.state.pools import ceph_clients, power_fencing
 from blixard.state.pools.failover import fencing_blocker, local_volume_blocker
 from blixard.state.replay_levels import NODE_HEALTH_LEVEL
 from blixard.state.tables import vms as vm_table
@@ -32,6 +32,7 @@ def check_fenced(state: ClusterState, vm: VmRecord, expired_renewal: int) -> Non
     check_expired(state, vm.node, expired_renewal)
     check_armed(vm)
     check_enabled(state, vm)
+    check_powered_off(state, vm)
     if reason := ceph_clients.failover_blocker(state, vm):
         raise Refused(Code.CONFLICT, reason)
 
@@ -39,8 +40,16 @@ def check_fenced(state: ClusterState, vm: VmRecord, expired_renewal: int) -> Non
 def check_expired(state: ClusterState, node: str, renewal: int) -> None:
     """Require that the node's lease has expired, and that `renewal` was its last renewal."""
     lease = state.leases.get(node)
-    if lease is None or (lease.state, lease.renewal) != (LeaseState.EXPIRED, renewal):
+    if lease is None or not lease.has_expired or lease.renewal != renewal:
         raise Refused(Code.CONFLICT, f"the lease of node {node} has not expired")
+
+
+def check_powered_off(state: ClusterState, vm: VmRecord) -> None:
+    """Require the BMC's confirmation if the locks of a pool of the VM cannot fence."""
+    if power_fencing.awaits_power_off(state, vm):
+        raise Refused(
+            Code.CONFLICT, f"the BMC of node {vm.node} has not confirmed that the host is off"
+        )
 
 
 def check_armed(vm: VmRecord) -> None:

@@ -27,6 +27,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.ha import host_failures
 from blixard.state.liveness import unreachable_since
 from blixard.state.outcome import Refused
+from blixard.state.pools import power_fencing
 from blixard.state.replay_levels import RELEASE_0_20_LEVEL
 
 RuleResult = tuple[ClusterState, str]
@@ -148,11 +149,12 @@ def expire(state: ClusterState, command: c.Command, body: ExpireLease) -> RuleRe
     """
     lease = require_lease(state, body.node)
     check_newest_renewal(lease, body.renewal)
-    if lease.state is LeaseState.EXPIRED:
+    adds_evidence = body.fenced_by is FencedBy.BMC and not lease.is_confirmed_off
+    if lease.has_expired and not (adds_evidence and command.level >= RELEASE_0_20_LEVEL):
         raise Refused(Code.CONFLICT, f"the lease of node {body.node} has already expired")
     if body.fenced_by is FencedBy.LEASE:
         check_fences_itself(lease)
-    if command.level >= RELEASE_0_20_LEVEL:
+    if command.level >= RELEASE_0_20_LEVEL and lease.expired_age_ms is UNSET:
         lease = replace(lease, expired_age_ms=state.age_ms)
     return put(state, replace(lease, state=LeaseState.EXPIRED, fenced_by=body.fenced_by)), body.node
 
@@ -161,11 +163,8 @@ def ban(state: ClusterState, command: c.Command, body: BanRenewals) -> RuleResul
     """Refuse the node's renewals from now on. Repeating the command has no further effect."""
     lease = require_lease(state, body.node)
     check_newest_renewal(lease, body.renewal)
-    if (
-        state.ha_disarmed
-        or lease.state is LeaseState.EXPIRED
-        or body.node not in state.armed_by_node
-    ):
+    is_fenced = lease.has_expired and not power_fencing.is_needed(state, body.node)
+    if state.ha_disarmed or is_fenced or body.node not in state.armed_by_node:
         raise Refused(Code.CONFLICT, f"node {body.node} no longer has to be fenced")
     return put(state, replace(lease, state=LeaseState.BANNED)), body.node
 
@@ -176,7 +175,8 @@ def lift_ban(state: ClusterState, command: c.Command, body: LiftBan) -> RuleResu
     check_newest_renewal(lease, body.renewal)
     if lease.state is not LeaseState.BANNED:
         raise Refused(Code.CONFLICT, f"the renewals of node {body.node} are not banned")
-    return put(state, replace(lease, state=LeaseState.ACTIVE)), body.node
+    lifted = replace(lease, state=LeaseState.EXPIRED if lease.has_expired else LeaseState.ACTIVE)
+    return put(state, lifted), body.node
 
 
 def expire_audit_fields(

@@ -17,8 +17,9 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmSpec, VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.network.usage import has_networks_of
+from blixard.state.pools import power_fencing
 from blixard.state.pools.disks import access_blocker, disks_of
-from blixard.state.pools.fencing import is_remote, mount_of, takeover_blocker, verdict
+from blixard.state.pools.fencing import is_remote, mount_of
 from blixard.state.pools.locks import describe_lock_expiry, shared_pools_of
 from blixard.state.replay_levels import POOL_FENCING_LEVEL
 
@@ -68,7 +69,8 @@ def fencing_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     """
     if state.level < POOL_FENCING_LEVEL or not vm.location.is_shared:
         return ""
-    reasons = (takeover_blocker(pool, vm.node, target) for pool in shared_pools_of(state, vm))
+    pools = shared_pools_of(state, vm)
+    reasons = (power_fencing.takeover_blocker(state, pool, vm.node, target) for pool in pools)
     return next(filter(None, reasons), "")
 
 
@@ -94,7 +96,7 @@ def unsafe_pool_reason(state: ClusterState, spec: VmSpec, node: str) -> str:
     """Return why the pool of a VM's root disk is known to rule out its failover, or ''."""
     if (pool := state.pools.get(spec.pool)) is None:
         return ""
-    fencing, reason = verdict(pool, node)
+    fencing, reason = power_fencing.verdict(state, pool, node)
     if fencing is not PoolFencing.UNSAFE:
         return ""
     return f"the VM cannot fail over, because pool {spec.pool} is unsafe on node {node}: {reason}"
@@ -107,6 +109,11 @@ def ha_warnings(state: ClusterState, spec: VmSpec, node: str) -> tuple[str, ...]
         return ()
     if reason := unsafe_pool_reason(state, spec, node):
         return (reason,)
+    if power_fencing.is_used(state, pool, node):
+        return (
+            f"only a power-off fences a host on pool {spec.pool}: if the VM's node loses its "
+            "lease, the leader powers off that host with all its guests",
+        )
     if not is_remote(mount_of(pool, node)):
         return ()
     return (

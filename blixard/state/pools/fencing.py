@@ -3,7 +3,8 @@
 A failover is safe if no write of the old host can reach a disk after the new host has opened the
 disk. That needs a suitable mount on both hosts, and a passed *lock test*: the new host has seen a
 read lock of the old host, which is how QEMU detects that an image is in use. An RBD pool needs
-the right to add to Ceph's blocklist instead: see `blixard.state.pools.ceph_clients`.
+the right to add to Ceph's blocklist instead: see `blixard.state.pools.ceph_clients`. On other
+file systems a BMC can replace the locks: see `blixard.state.pools.power_fencing`.
 """
 
 from __future__ import annotations
@@ -124,7 +125,7 @@ def is_test_pending(state: ClusterState, pool: PoolRecord) -> bool:
 
 
 def verdict(pool: PoolRecord, node: str) -> Verdict:
-    """Return whether VMs can safely fail over between `node` and at least one other node."""
+    """Return whether VMs can fail over between `node` and another node without a BMC."""
     if not pool.spec.shared:
         return Verdict(PoolFencing.NONE)
     if pool.spec.capabilities.blocklist:

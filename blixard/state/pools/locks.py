@@ -34,6 +34,8 @@ def lock_expiry_seconds(mount: PoolMount) -> int:
     """Return how long a dead host's locks last with the file server's default settings, or 0."""
     if mount.is_cephfs:
         return 65  # The session timeout, which the metadata server checks every 5 s.
+    if mount.file_system == "ocfs2":
+        return 62  # 31 missed heartbeats, at intervals of 2 s.
     return 90 if mount.is_nfs4 else 0
 
 
@@ -48,6 +50,8 @@ def describe_lock_expiry(mount: PoolMount) -> str:
         )
     if mount.is_cephfs:
         return "Ceph releases a dead host's locks when it evicts the host, usually after 60 s"
+    if mount.file_system == "ocfs2":
+        return "OCFS2 releases a dead host's files when it evicts the host, usually after 60 s"
     return "a lock lasts until its process exits, or until the file server releases the lock"
 
 

@@ -15,6 +15,7 @@ from blixard.model.pool import (
 from blixard.model.pool_drivers import PoolDriver
 
 NFS4 = PoolMount(file_system="nfs4", options=("rw", "vers=4.2", "hard", "local_lock=none"))
+OCFS2 = PoolMount(file_system="ocfs2", options=("rw", "heartbeat=local"))
 NFS3 = PoolMount(file_system="nfs", options=("rw", "vers=3", "hard", "local_lock=none"))
 
 

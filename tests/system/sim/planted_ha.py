@@ -22,10 +22,12 @@ from blixard.reconcile.ha import handover as node_handover
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.ha.prospect_tracker import ProspectTracker
 from blixard.scheduler.ha import expiry, forecast, grace
+from blixard.scheduler.ha import handover as handover_plan
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.placement import filters
 from blixard.state.ha import arming, failover, leases, requirements
 from blixard.state.placement import capacity
+from blixard.state.pools import power_fencing
 from blixard.state.vm import handover
 from tests.system.sim.ha.daemon import DaemonModel
 from tests.system.sim.ha.search import HaSearch
@@ -280,6 +282,27 @@ HA_DEFECTS = (
         ((ProspectTracker, "verdicts", _all_eligible_vms),),
         events=(Event.TARGET_CAPACITY,),
         breaks_liveness=True,
+    ),
+    # Power fencing.
+    HaDefect(
+        "san_failover_without_a_power_off",
+        ((power_fencing, "awaits_power_off", _returning(value=False)),),
+        storage=Storage.SAN,
+    ),
+    HaDefect(
+        "san_failover_after_a_handover",
+        (
+            (failover, "check_powered_off", _ALLOW),
+            (handover_plan, "_power_fencing_blocker", _returning("")),
+        ),
+        storage=Storage.SAN,
+        has_lost_storage=True,
+    ),
+    HaDefect(
+        "power_off_confirmed_after_a_boot",
+        ((leases, "check_newest_renewal", _ALLOW),),
+        events=(Event.DELAY,),
+        storage=Storage.SAN,
     ),
     # The guard and libvirt's hook.
     HaDefect("guard_does_not_freeze", ((decision, "forbidden_guests", _only_lost),)),

@@ -15,7 +15,7 @@ def test_invariants_hold_for_partitions_and_hung_daemons(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["--events", "0"]) == 0
-    assert capsys.readouterr().out.count("deep, exhaustive: held") == 3
+    assert capsys.readouterr().out.count("deep, exhaustive: held") == 4
 
 
 def test_invariants_hold_for_a_power_loss_or_a_hung_guard() -> None:
@@ -24,7 +24,7 @@ def test_invariants_hold_for_a_power_loss_or_a_hung_guard() -> None:
     assert found.worlds > 5000
 
 
-@pytest.mark.parametrize("storage", [Storage.REPLICAS, Storage.SHARED], ids=["replicas", "shared"])
+@pytest.mark.parametrize("storage", Storage, ids=lambda storage: storage.name.lower())
 @pytest.mark.parametrize(
     "events",
     [0, pytest.param(1, marks=[pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(1800)])],
@@ -54,8 +54,9 @@ def test_invariants_hold_if_the_wait_after_a_shutdown_is_shortened(storage: Stor
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("has_watchdog", [True, False], ids=["watchdog", "bmc"])
-def test_invariants_hold_on_a_shared_pool(has_watchdog: bool) -> None:
-    assert HaSearch(1, has_watchdog=has_watchdog, storage=Storage.SHARED).run().exhaustive
+@pytest.mark.parametrize("storage", [Storage.SHARED, Storage.SAN], ids=["shared", "san"])
+def test_invariants_hold_on_a_shared_pool(storage: Storage, has_watchdog: bool) -> None:
+    assert HaSearch(1, has_watchdog=has_watchdog, storage=storage).run().exhaustive
 
 
 @pytest.mark.long

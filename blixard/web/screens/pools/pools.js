@@ -12,7 +12,7 @@ import { ACCEPT_EMPTY, AcceptEmptyDialog, DELETE, DeleteDialog, PoolDialog, SET 
 function describeFencing({ fencing, fencing_reason, problem }) {
   if (fencing === "unsafe") return html`<div><${Badge} tone="danger">Unsafe for failover<//> ${fencing_reason}</div>`;
   if (problem || fencing === "none") return null;
-  if (fencing === "safe") return html`<div><${Badge} tone="ok">Safe for failover<//></div>`;
+  if (fencing === "safe") return html`<div><${Badge} tone="ok">Safe for failover<//> ${fencing_reason}</div>`;
   return html`<div><${Badge} tone="warn">Fencing unverified<//> ${fencing_reason}</div>`;
 }
 

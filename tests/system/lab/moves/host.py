@@ -41,6 +41,11 @@ class Host:
         return self._init
 
     @property
+    def has_power(self) -> bool:
+        """Whether any process of the host exists. Unlike `init`, this works with its own kernel."""
+        return any(self._processes())
+
+    @property
     def resets(self) -> list[float]:
         """The times, as from `time.time`, at which the host's watchdog has reset the host."""
         record = self.lab.directory / "hosts" / self.name / "resets"

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from blixard.client.blocking import Client
 from tests.support.clusters.lab import Lab
+from tests.support.clusters.redfish import system_uuid
 from tests.system.lab.ha.cluster import STORE, STORE_PATH, Guest, HaCluster
 from tests.system.lab.ha.guest import DAY_SECONDS
 from tests.system.lab.ha.record import Entry
@@ -53,6 +54,7 @@ _SET_UP_NODE = f"""
 systemctl --quiet disable --now tgt
 sed -i s/O2CB_ENABLED=false/O2CB_ENABLED=true/ /etc/default/o2cb
 mkdir -p /var/srv {STORE_PATH} /etc/systemd/system/blixardd.service.d
+sed -i "s/^#hardware_id = .*/hardware_id = '$hardware_id'/" /etc/blixard/blixard.toml
 cd /etc/systemd/system
 printf '[Service]\\nEnvironment=BLIXARD_BACKUP_STORES={STORE}={STORE_PATH}\\n' \
     >blixardd.service.d/store.conf
@@ -64,11 +66,12 @@ systemctl restart blixardd
 
 def set_up_ocfs2(lab: Lab) -> None:
     """Export a disk from the server, and let both nodes mount it now and at every boot."""
-    lab("install", "ocfs2-tools", "open-iscsi", "tgt")
+    lab("install", "ocfs2-tools", "open-iscsi", "tgt", "fence-agents-redfish")
     lab.run_on(SERVER, f"set -e; {_SET_UP_TARGET}")
     members = "; ".join(f"o2cb add-node --ip {Host(lab, n).address} ocfs2 {n}" for n in NODES)
     for node in NODES:
-        lab.run_on(node, f"set -e; o2cb add-cluster ocfs2; {members}; {_SET_UP_NODE}")
+        script = f"hardware_id={system_uuid(node)}; o2cb add-cluster ocfs2; {members}"
+        lab.run_on(node, f"set -e; {script}; {_SET_UP_NODE}")
 
 
 @dataclass(frozen=True)

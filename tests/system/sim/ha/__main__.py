@@ -30,6 +30,7 @@ def main(arguments: list[str] | None = None) -> int:
         ("a watchdog", True, Storage.REPLICAS),
         ("a BMC that cuts the power", False, Storage.REPLICAS),
         ("a watchdog and a shared pool", True, Storage.SHARED),
+        ("a watchdog, a BMC and a SAN", True, Storage.SAN),
     ):
         started = time.process_time()
         try:

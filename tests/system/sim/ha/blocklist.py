@@ -39,6 +39,7 @@ from blixard.state.pools.ceph_clients import is_complete
 from blixard.state.tables import vms as vm_table
 from tests.support.storage.pools import as_rbd_pool
 from tests.system.sim.ha.log import HOME, Log
+from tests.system.sim.ha.world import Storage
 from tests.system.sim.model_check import DEPTH_MAX, ModelCheck, SearchResult
 from tests.system.sim.moves.cluster import NODES, VM
 
@@ -171,7 +172,7 @@ class BlocklistSearch(ModelCheck[World]):
     """
 
     def __init__(self, starts: int = 2, delays: int = 1) -> None:
-        log = Log(may_power_off=False, is_shared=True)
+        log = Log(may_power_off=False, storage=Storage.SHARED)
         self.states, self.number, self._command = log.states, log.number, log.command
         self._runner = asyncio.Runner()
         self._next_call = lru_cache(maxsize=None)(self._run)

@@ -78,7 +78,7 @@ class LeaderModel:
         moves_vm = any(isinstance(command, BeginHandover | RecoverVm) for command in commands)
         if moves_vm and not self._log.has_target(number):
             raise InvariantError("the VM fails over although no other node can run it")
-        for query in expiry.plan_bmc_queries(state, watch, _TIMINGS):
+        for query in expiry.plan_bmc_queries(state, watch, _TIMINGS) if state.bmcs else ():
             if not is_powered:
                 commands.append(
                     ExpireLease(node=query.node, renewal=query.renewal, fenced_by=FencedBy.BMC)

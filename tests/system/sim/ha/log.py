@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.ha import HaMode
-from blixard.model.pool import DiskLocation, PoolRecord, PoolReport, PoolSpec
+from blixard.model.pool import DiskLocation, PoolMount, PoolRecord, PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcRecord, BmcSettings, BmcState
 from blixard.model.replicated.ha import BanRenewals, ExpireLease, LiftBan
@@ -25,8 +25,8 @@ from blixard.model.vm_recovery import RecoverVm
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import leases
 from blixard.state.tables import vms as vm_table
-from tests.support.storage.pools import with_safe_fencing
-from tests.system.sim.ha.world import Event, World
+from tests.support.storage.pools import NFS4, OCFS2, with_safe_fencing
+from tests.system.sim.ha.world import Event, Storage, World
 from tests.system.sim.model_check import InvariantError
 from tests.system.sim.moves.cluster import NODES, VM, States, first_state
 
@@ -48,9 +48,11 @@ class Commit(NamedTuple):
 class Log:
     """Numbers the states and the commands, so that a world consists of small values."""
 
-    def __init__(self, *, may_power_off: bool, is_shared: bool = False) -> None:
+    def __init__(self, *, may_power_off: bool, storage: Storage = Storage.REPLICAS) -> None:
         state = _first_state(may_power_off)
-        self.states = States(_on_shared_pool(state) if is_shared else state)
+        if storage is not Storage.REPLICAS:
+            state = _on_shared_pool(state, OCFS2 if storage is Storage.SAN else NFS4)
+        self.states = States(state)
         self._commands: list[c.Body] = []
         self._numbers: dict[bytes, int] = {}
         self._apply = lru_cache(maxsize=None)(self._applied)
@@ -169,7 +171,7 @@ def _first_state(may_power_off: bool) -> ClusterState:
     return vm_table.put(state, replace(vm, spec=spec))
 
 
-def _on_shared_pool(state: ClusterState) -> ClusterState:
+def _on_shared_pool(state: ClusterState, mount: PoolMount) -> ClusterState:
     """Return the state in which the VM has no replicas, and its disk on a pool of all nodes."""
     pool = PoolRecord(
         spec=PoolSpec(name="nas", path="/mnt/nas", shared=True),
@@ -184,4 +186,5 @@ def _on_shared_pool(state: ClusterState) -> ClusterState:
         standbys=UNSET,
         root_location=DiskLocation(pool="nas", is_shared=True),
     )
-    return vm_table.put(replace(state, pools=HashTrieMap({"nas": with_safe_fencing(pool)})), moved)
+    pools = HashTrieMap({"nas": with_safe_fencing(pool, mount)})
+    return vm_table.put(replace(state, pools=pools), moved)

@@ -10,6 +10,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
+from blixard.model.replicated.bmc import DropBmc
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.ha import EndFailoverWait, NoteOutageWait, SetHaArmed
 from blixard.model.standby import ReportStandbys
@@ -46,6 +47,7 @@ class HaSearch(ModelCheck[World]):
     other node could run must end up disarmed, and a handover must end up confirmed.
 
     On a shared pool, not even a frozen process may be left, because it may have a write under way.
+    On a SAN, any write can still arrive until n1 has lost its power, whatever became of the guest.
 
     :param has_watchdog: if false, n1 has no watchdog, and the leader may cut its power instead.
     :param has_lost_storage: whether n1 has lost the VM's storage from the start, without an event.
@@ -61,8 +63,9 @@ class HaSearch(ModelCheck[World]):
         has_lost_storage: bool = False,
     ) -> None:
         self._is_shared = storage is not Storage.REPLICAS
+        self._is_san = storage is Storage.SAN
         self._kinds = frozenset(kinds)
-        self._log = log = Log(may_power_off=not has_watchdog, is_shared=self._is_shared)
+        self._log = log = Log(may_power_off=self._is_san or not has_watchdog, storage=storage)
         self._runner = asyncio.Runner()
         self._guard = GuardModel()
         self._daemon = DaemonModel(log, self._runner, self._delay)
@@ -78,6 +81,8 @@ class HaSearch(ModelCheck[World]):
             return super().run(depth)
 
     def transitions(self, world: World) -> Iterator[tuple[bool, str, World]]:
+        if self._is_san and world.guest is Guest.RUNNING:
+            world = world._replace(has_written=True)
         for source in (
             self._guard.transitions,
             self._daemon.transitions,
@@ -95,6 +100,8 @@ class HaSearch(ModelCheck[World]):
             return f"the guest runs on {HOME} and on {node}"
         if self._is_shared and world.guest and (node := self._log.vm(world.log).node) != HOME:
             return f"a process on {HOME} can still write to the disk that {node} uses"
+        if world.has_written and (node := self._log.vm(world.log).node) != HOME:
+            return f"the VM fails over to {node} although {HOME} has not been off since its writes"
         return ""
 
     def is_terminal(self, world: World) -> bool:
@@ -155,6 +162,8 @@ class HaSearch(ModelCheck[World]):
             yield Event.SWITCH, "", self._request(world, SetHaArmed(armed=is_disarmed))
             for event in (Event.STORAGE_LOSS, Event.TARGET_HEALTH, Event.TARGET_CAPACITY):
                 yield event, "", world._replace(log=self._log.after_fault(world.log, event))
+            if self._is_san:
+                yield Event.BMC_REMOVAL, "", self._request(world, DropBmc(HOME))
             replicas = tuple(
                 replace(replica, taken_at_ms=0 if replica.taken_at_ms else -_DAY_MS)
                 for replica in vm.kept_standbys

@@ -39,6 +39,7 @@ class Event(Enum):
     SWITCH = "an operator disarms or arms the cluster"
     STORAGE_LOSS = "n1 reports that it has lost the VM's storage"
     TARGET_HEALTH = "the other nodes become unhealthy or recover"
+    BMC_REMOVAL = "an operator removes the BMC of n1"
     TARGET_CAPACITY = "the other nodes run out of memory or regain it"
 
 
@@ -47,6 +48,7 @@ class Storage(Enum):
 
     REPLICAS = "replicas"
     SHARED = "a shared pool"
+    SAN = "a shared pool whose locks cannot fence"
 
 
 class Guest(IntEnum):
@@ -104,6 +106,7 @@ class World(NamedTuple):
     :param has_permit: whether the file exists that lets libvirt start the guest.
     :param delayed: commands that can still be committed, although their proposers have given up.
     :param was_cut: whether the BMC has cut the power. That needs no event, but happens only once.
+    :param has_written: on a SAN, whether the guest has run since n1 last lost its power.
     """
 
     log: int
@@ -119,6 +122,7 @@ class World(NamedTuple):
     delayed: tuple[int, ...] = ()
     was_cut: bool = False
     can_exit: bool = True
+    has_written: bool = False
 
 
 Transition = tuple[str, World]

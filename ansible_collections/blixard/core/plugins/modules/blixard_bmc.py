@@ -12,7 +12,8 @@ short_description: Manage the BMC of a Blixard node
 version_added: "0.12.0"
 description:
   - Sets the baseboard management controller (BMC) that confirms that a failed host is off, which
-    shortens an automatic failover. Requires the admin role.
+    shortens an automatic failover. On a pool whose locks cannot fence, such as OCFS2, an automatic
+    failover needs a BMC with O(power_off). Requires the admin role.
   - The cluster uses a BMC only after the BMC has reported the host's own UUID or serial number.
   - The task replaces all settings, so an omitted option returns to its default, with a warning.
   - Every voter needs the fence agents; see the variable C(blixard_fence_agents) of the role C(blixard.core.node).
@@ -60,8 +61,9 @@ options:
     type: int
   power_off:
     description: >-
-      Allow the leader to cut the power if the host has no watchdog and loses its lease. This also
-      stops the host's VMs that have no high availability. The default is V(false).
+      Allow the leader to cut the power if the host loses its lease, and has no watchdog or has armed
+      VMs on a pool such as OCFS2. This also stops the host's VMs that have no high availability.
+      The default is V(false).
     type: bool
   wait:
     description: >-
