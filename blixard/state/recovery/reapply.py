@@ -23,15 +23,16 @@ _INDEPENDENT = frozenset(
     {
         *("name", "description", "deletion_protection", "placement", "image_streaming"),
         *("autostart", "autostart_order", "autostart_delay_seconds", "quiesce_backups"),
-        *("disk_limit_mib_per_second", "disk_limit_iops"),
+        *("disk_limit_mib_per_second", "disk_limit_iops", "cpu_weight", "cpu_limit"),
     }
 )
 """The settings whose values are valid with any other settings."""
 _INTERDEPENDENT = frozenset(
     {
-        *("vcpus", "memory_mib", "max_vcpus", "max_memory_mib", "boot_order"),
+        *("vcpus", "memory_mib", "max_vcpus", "max_memory_mib", "boot_order", "dedicated_cpus"),
         *("protect", "quiesce_replicas", "ha", "max_loss_seconds", "on_crash"),
         *("security_groups", "network_limit_mbit_per_second"),
+        *("isolation", "allow_host_loopback", "allow_duplicate_addresses"),
     }
 )
 """The settings that are known to be valid only with the rest of the outdated record."""

@@ -61,6 +61,26 @@ options:
       - C(blixard cluster platform --cpu-models) lists the models.
     type: str
     version_added: 0.14.0
+  cpu_weight:
+    description:
+      - 'Share of CPU time while the host''s CPUs are busy, relative to the other guests: 10 to 10000.
+        0: the normal weight of 100. A change applies to a running guest immediately.'
+      - The default for a new VM is the default of the tenant's quota, or the normal weight.
+    type: int
+    version_added: 0.20.0
+  cpu_limit:
+    description:
+      - 'Limit for the host CPU time that the VM uses, in CPUs, such as 0.5. 0: no limit. A change applies
+        to a running guest immediately.'
+      - The default for a new VM is V(0.0).
+    type: float
+    version_added: 0.20.0
+  dedicated_cpus:
+    description:
+      - Give each virtual CPU a whole host core that no other guest uses, and keep the memory on the NUMA
+        node of those cores. Clones do not inherit this. Changes take effect at the next start.
+    type: bool
+    version_added: 0.20.0
   image:
     description:
       - 'Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version selects the
@@ -119,6 +139,26 @@ options:
     description:
       - Allow an address that another VM has in its network-config, uses as its gateway or still has in
         its guest, as for a router or a cold standby. Two interfaces can never have the same static address.
+        Outside the tenant default, this also turns off the VM's address filter, and only an administrator
+        can set it.
+    type: bool
+    version_added: 0.20.0
+  isolation:
+    description:
+      - With standard, the guest does not reach its host's loopback address. Outside the tenant default,
+        it also does not reach other tenants on nat, and cannot use the address of another VM or a gateway.
+        Only an administrator can select none, which VMs from before version 0.20.0 have. A change applies
+        to a running guest immediately.
+      - The default for a new VM is V(standard).
+    type: str
+    choices:
+      - none
+      - standard
+    version_added: 0.20.0
+  allow_host_loopback:
+    description:
+      - Let a guest on the network user reach its host's loopback address, at 10.0.2.2, and the host's
+        guests on nat. Only an administrator can set this. A change applies to a running guest immediately.
     type: bool
     version_added: 0.20.0
   disk_rate_limit:

@@ -1,0 +1,1 @@
+"""Rules for dedicated cores and the other CPU settings of VMs. Start with `assignments`."""
