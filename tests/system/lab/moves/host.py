@@ -43,7 +43,9 @@ class Host:
     @property
     def has_power(self) -> bool:
         """Whether any process of the host exists. Unlike `init`, this works with its own kernel."""
-        return any(self._processes())
+        in_group = re.compile(f"/{self.group}[/\n]")
+        processes = (int(entry) for entry in os.listdir("/proc") if entry.isdigit())
+        return any(in_group.search(_read(process, "cgroup")) for process in processes)
 
     @property
     def resets(self) -> list[float]:
