@@ -789,8 +789,8 @@ FIELDS: tuple[Field, ...] = (
         version_added="0.12.0",
         module_notes=(
             "See O(protect) and O(pool). Fencing needs a watchdog, or a BMC that may cut the "
-            "power. The task does not wait until the VM is protected; see "
-            "M(blixard.core.blixard_ha_info)."
+            "power. A pool such as OCFS2 always needs that BMC. The task does not wait until the "
+            "VM is protected; see M(blixard.core.blixard_ha_info)."
         ),
     ),
     Field(

@@ -793,7 +793,8 @@ options:
             and its host is reset if the pool is unreachable. A guest with host devices is killed too.'
           - The default for a new VM is V(none).
           - See O(vms[].protect) and O(vms[].pool). Fencing needs a watchdog, or a BMC that may cut the
-            power. The task does not wait until the VM is protected; see M(blixard.core.blixard_ha_info).
+            power. A pool such as OCFS2 always needs that BMC. The task does not wait until the VM is
+            protected; see M(blixard.core.blixard_ha_info).
         type: str
         choices:
           - none

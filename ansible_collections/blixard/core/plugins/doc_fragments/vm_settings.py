@@ -433,8 +433,8 @@ options:
         its node has no quorum, a replicated guest is frozen. A guest on a shared pool is killed, and
         its host is reset if the pool is unreachable. A guest with host devices is killed too.'
       - The default for a new VM is V(none).
-      - See O(protect) and O(pool). Fencing needs a watchdog, or a BMC that may cut the power. The task
-        does not wait until the VM is protected; see M(blixard.core.blixard_ha_info).
+      - See O(protect) and O(pool). Fencing needs a watchdog, or a BMC that may cut the power. A pool
+        such as OCFS2 always needs that BMC. The task does not wait until the VM is protected; see M(blixard.core.blixard_ha_info).
     type: str
     choices:
       - none
