@@ -80,7 +80,15 @@ class KernelCluster:
     def start_guest(self, pool: str) -> Vm:
         """Start a counting guest without high availability on the victim."""
         name = f"{pool}-{random.randbytes(3).hex()}"
-        spec = VmSpec(name=name, image=IMAGE, vcpus=1, memory_mib=MEMORY_MIB, pool=pool)
+        spec = VmSpec(
+            name=name,
+            image=IMAGE,
+            vcpus=1,
+            memory_mib=MEMORY_MIB,
+            pool=pool,
+            # This kernel lacks the nftables family inet, which keeps guests from that address.
+            allow_host_loopback=True,
+        )
         vm = self.client.create_vm(spec, power=Power.RUNNING, on_node=VICTIM)
         self.wait_writing(vm, VICTIM)
         return vm
