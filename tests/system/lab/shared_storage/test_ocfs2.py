@@ -120,7 +120,7 @@ def test_a_vm_stays_down_while_the_bmc_is_unreachable(
         lambda leases: leases[VICTIM] is LeaseState.EXPIRED,
     )
     wait(
-        lambda: [p.remedy for p in client.problems().problems if p.kind is ProblemKind.HA_VM_DOWN],
+        lambda: [p.remedy for p in client.problems().problems if p.kind == ProblemKind.HA_VM_DOWN],
         "the problem has the manual command",
         lambda remedies: any(f"vm recover {vm.spec.name}' (add --host-is" in r for r in remedies),
     )
