@@ -41,6 +41,13 @@ class Host:
         return self._init
 
     @property
+    def has_power(self) -> bool:
+        """Whether any process of the host exists. Unlike `init`, this works with its own kernel."""
+        in_group = re.compile(f"/{self.group}[/\n]")
+        processes = (int(entry) for entry in os.listdir("/proc") if entry.isdigit())
+        return any(in_group.search(_read(process, "cgroup")) for process in processes)
+
+    @property
     def resets(self) -> list[float]:
         """The times, as from `time.time`, at which the host's watchdog has reset the host."""
         record = self.lab.directory / "hosts" / self.name / "resets"
