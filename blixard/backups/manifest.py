@@ -103,8 +103,15 @@ class Volume(Value, frozen=True):
     content: StoredContent
 
 
+def blank_volume(size_mib: int) -> Volume:
+    """Return what a restore writes for a volume that was left out of the backup."""
+    return Volume("", "", StoredContent(size_mib * MIB))
+
+
 class ManifestBody(Value, frozen=True):
     """The complete description of a VM. `spec` is a VmSpec, which is decoded only for a restore.
+
+    A volume that was left out of the backup is only in `spec`.
 
     `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
     the point in time (tracked by a dirty bitmap) at which the disks were read, followed by

@@ -180,12 +180,39 @@ class DiskSpec(Value, frozen=True):
 
     `size_mib` 0 leaves the volume's size unchanged. A larger size grows the volume, or creates it
     if it does not exist. `bus` is UNSET for a volume on the VM's `disk_bus`.
+
+    `pool` creates the volume in that storage pool, or moves it there. Only a request has this
+    field: afterwards the volume's own record names the pool.
+
+    `backup` False leaves the volume out of backups, and `replicate` False out of replicas. A stored
+    VM has UNSET instead of True. `limit_mib_per_second` and `limit_iops` are the volume's own I/O
+    limits, which are a part of the VM's disk limits.
     """
 
     volume: str = ""
     size_mib: int = 0
     read_only: bool = False
     bus: DiskBus | UnsetType = UNSET
+    pool: str | UnsetType = UNSET
+    backup: bool | UnsetType = UNSET
+    replicate: bool | UnsetType = UNSET
+    limit_mib_per_second: int | UnsetType = UNSET
+    limit_iops: int | UnsetType = UNSET
+
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether backups include the volume's data."""
+        return self.backup is not False
+
+    @property
+    def is_replicated(self) -> bool:
+        """Whether replicas include the volume's data."""
+        return self.replicate is not False
+
+    @property
+    def has_own_limit(self) -> bool:
+        """Whether the volume has an I/O budget apart from the VM's other disks."""
+        return bool(self.limit_mib_per_second or self.limit_iops)
 
 
 class Autostart(StrEnum):

@@ -488,7 +488,8 @@ FIELDS: tuple[Field, ...] = (
             "Volumes to attach as additional disks. The guest sees each as "
             "/dev/disk/by-id/virtio-NAME (the first 20 characters of the name). A volume that "
             "does not exist is created with the given size. The given list replaces the existing "
-            "list; an omitted volume is detached but not deleted."
+            "list; an omitted volume is detached but not deleted. Each volume can have its own "
+            "pool and I/O limits, and can be left out of backups or replicas."
         ),
         example="[{volume: data, size_mib: 10240}]",
         change=Change.LIVE,
@@ -1350,7 +1351,7 @@ def change_of(field: Field, old: VmSpec, new: VmSpec) -> Change:
 def redefines(field: Field, old: VmSpec, new: VmSpec) -> bool:
     """Return whether the change of `field` alters the domain definition."""
     if field.name == "disks" and _defined_disks(old) == _defined_disks(new):
-        return False  # only sizes differ
+        return _own_limits(old) != _own_limits(new)
     return field.redefines or change_of(field, old, new) is Change.REBOOT
 
 
@@ -1372,6 +1373,10 @@ def _has_loopback_change(old: VmSpec, new: VmSpec) -> bool:
 
 def _defined_disks(spec: VmSpec) -> list[tuple[str, tuple[bool, DiskBus]]]:
     return [(disk.volume, (disk.read_only, disk.bus or spec.disk_bus)) for disk in spec.disks]
+
+
+def _own_limits(spec: VmSpec) -> list[tuple[int, int]]:
+    return [(disk.limit_mib_per_second or 0, disk.limit_iops or 0) for disk in spec.disks]
 
 
 def _has_attachment_change(old: VmSpec, new: VmSpec) -> bool:

@@ -103,6 +103,7 @@ async def send(
     on_progress: Callable[[int], None],
     before_checkpoint: Callable[[ReplicaCheckpoint | None], Awaitable[None]],
     mark: MarkDisks,
+    excluded: Collection[str] = (),
     may_skip: bool = False,
 ) -> Sent:
     """Take a checkpoint and bring the replica up to date with it.
@@ -113,6 +114,7 @@ async def send(
     :param before_checkpoint: awaited with the complete checkpoint that the transfer would replace.
         An error ends the transfer.
     :param mark: awaited before any data is sent.
+    :param excluded: the UUIDs of the volumes that the replica must not contain.
     :param may_skip: whether to take no checkpoint if the disks are still as in the replica.
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
@@ -129,7 +131,8 @@ async def send(
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
             await before_checkpoint(replica_state.whole)
             # A freeze makes the guest write its cached changes, which no bitmap shows yet.
-            if may_skip and not quiesce and await _is_up_to_date(backend, vm, replica_state):
+            may_be_unchanged = may_skip and not quiesce
+            if may_be_unchanged and await _is_up_to_date(backend, vm, replica_state, excluded):
                 await connection.send(Unchanged(), timeout_seconds=STALL_SECONDS)
                 stored = await _confirmation(connection, reply, STALL_SECONDS)
                 return Sent("", stored.full_read_reason, unchanged_at_ms=began_ms)
@@ -137,6 +140,8 @@ async def send(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
             ) as export:
                 disks = disks_by_key(export)
+                for key in disks.keys() & excluded:
+                    await disks.pop(key).keep_only(())  # Its writes then need no scratch space.
                 if since and not _has_base(replica_state.newest, vm, disks):
                     since = ""
                     continue
@@ -177,7 +182,9 @@ async def _confirmation(
     return reply.result()
 
 
-async def _is_up_to_date(backend: CheckpointBackend, vm: VmRecord, replica_state: Has) -> bool:
+async def _is_up_to_date(
+    backend: CheckpointBackend, vm: VmRecord, replica_state: Has, excluded: Collection[str]
+) -> bool:
     """Return whether a new checkpoint would differ from the replica only in its name and time."""
     point = replica_state.whole
     if point is None or point != replica_state.newest:
@@ -190,6 +197,7 @@ async def _is_up_to_date(backend: CheckpointBackend, vm: VmRecord, replica_state
     if (found := await backend.find_unchanged(vm.uuid, point.checkpoint)) is None:
         return False
     sizes = {Path(path).stem: size for path, size in found.volume_bytes.items()}
+    sizes = {key: size for key, size in sizes.items() if key not in excluded}
     if {key: disk.size_bytes for key, disk in point.disks.items()} != {
         ROOT_DISK_KEY: found.root_bytes,
         **sizes,

@@ -5,8 +5,8 @@ conversion plan is computed once per class. Enums are numbers in messages and st
 ``VM_STATE_RUNNING`` is ``VmState.RUNNING`` ("running").
 
 A field of type ``X | None`` is None if the message omits it or its enum value is unspecified. A
-string field that can be UNSET is UNSET if the message's string is empty. Other absent fields take
-the Struct's default.
+string field that can be UNSET is UNSET if the message's string is empty, and an ``optional``
+bool if the message omits it. Other absent fields take the Struct's default.
 """
 
 from __future__ import annotations
@@ -136,6 +136,12 @@ def _field_converter(proto_field: FieldDescriptor, hint: Any, default: Any) -> _
     if hint == str | UnsetType:
         return _FieldConverter(
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
+        )
+    if hint == bool | UnsetType and proto_field.has_presence:
+        return _FieldConverter(
+            name,
+            lambda m, v: None if v is UNSET else setattr(m, name, v),
+            lambda m: getattr(m, name) if m.HasField(name) else UNSET,
         )
     if UnsetType in typing.get_args(hint):  # a tuple, bool, int or enum that is UNSET when empty
         kind = typing.get_origin(hint.__args__[0]) or hint.__args__[0]

@@ -56,7 +56,7 @@ from blixard.state.replay_levels import (
     INTEGRITY_LEVEL,
     RELEASE_0_20_LEVEL,
 )
-from blixard.state.replication import former_volumes, old_disks, replaced_disks
+from blixard.state.replication import excluded_volumes, former_volumes, old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import addresses, detached_volumes, generation_id, logins, permits
@@ -251,10 +251,15 @@ def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
 
 
 def record_after_failover(
-    state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power
+    state: ClusterState,
+    vm: VmRecord,
+    replica: StandbyRecord,
+    power: Power,
+    *,
+    is_old_disk: bool = False,
 ) -> VmRecord:
     """Return the VM's record after a failover, with only the disks and images still available."""
-    spec = replace(vm.spec, disks=_replicated_disks(state, vm, replica))
+    spec = replace(vm.spec, disks=_transferred_disks(state, vm, replica, is_old_disk=is_old_disk))
     cdrom, drivers = vm.cdrom_sha256, vm.drivers_sha256
     if cdrom is not UNSET and not is_image_available(state, cdrom, vm.node):
         spec, cdrom = replace(spec, cdrom=""), UNSET
@@ -327,12 +332,21 @@ def _location_after_failover(
     return DiskLocation(pool=replica.pool or "", turn=old.turn + 1)
 
 
-def _replicated_disks(
-    state: ClusterState, vm: VmRecord, replica: StandbyRecord
+def _transferred_disks(
+    state: ClusterState, vm: VmRecord, replica: StandbyRecord, *, is_old_disk: bool
 ) -> tuple[DiskSpec, ...]:
-    """Return the VM's volumes that are in the replica."""
-    disks = vm.spec.disks
-    return tuple(disk for disk in disks if state.volumes[disk.volume].uuid in replica.volumes)
+    """Return the VM's volumes that are in the replica, or are left out of it on purpose."""
+    return tuple(
+        disk
+        for disk in vm.spec.disks
+        if state.volumes[disk.volume].uuid in replica.volumes
+        or _may_be_blank(vm, disk, is_old_disk=is_old_disk)
+    )
+
+
+def _may_be_blank(vm: VmRecord, disk: DiskSpec, *, is_old_disk: bool) -> bool:
+    """The option ``replicate`` means nothing for an old disk or a shared pool."""
+    return not (disk.is_replicated or is_old_disk or vm.location.is_shared)
 
 
 def is_image_available(state: ClusterState, sha256: str, lost_node: str) -> bool:
@@ -342,20 +356,32 @@ def is_image_available(state: ClusterState, sha256: str, lost_node: str) -> bool
 
 
 def transfer_to_replica(
-    state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power
+    state: ClusterState,
+    vm: VmRecord,
+    replica: StandbyRecord,
+    power: Power,
+    *,
+    is_old_disk: bool = False,
 ) -> ClusterState:
-    """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
+    """Transfer the VM, its volumes and the run permit to the replica's node.
+
+    :param is_old_disk: `replica` stands for an old disk to which the VM returns.
+    """
     if not vm.location.is_shared:
         state = replaced_disks.with_diverged_replicas(state, state, vm, replica)
-    names = [disk.volume for disk in _replicated_disks(state, vm, replica)]
+    disks = _transferred_disks(state, vm, replica, is_old_disk=is_old_disk)
+    names = [disk.volume for disk in disks]
     reason = f"VM {vm.name} failed over to its replica"
     if vm.location.is_shared:
         reason = f"VM {vm.name} failed over to node {replica.node}"
     state = fence_old_node(state, vm, names, reason)
-    new = record_after_failover(state, state.vms[vm.uuid], replica, power)
+    new = record_after_failover(state, state.vms[vm.uuid], replica, power, is_old_disk=is_old_disk)
     if not vm.location.is_shared:  # Shared disks lose no acknowledged write.
         new = generation_id.renewed(state, new)
-    for volume in [state.volumes[name] for name in names]:
+    for disk in disks:
+        volume = state.volumes[disk.volume]
+        if _may_be_blank(vm, disk, is_old_disk=is_old_disk):
+            volume = excluded_volumes.after_failover(volume, replica, new.permit_epoch)
         location = _location_after_failover(
             volume.location, replica, is_shared=vm.location.is_shared
         )

@@ -251,7 +251,7 @@ def _transfer_disks(
         volumes=tuple(sorted(names)),
         pool=pools[ROOT] or UNSET,
     )
-    state = failover.transfer_to_replica(state, vm, source, power)
+    state = failover.transfer_to_replica(state, vm, source, power, is_old_disk=True)
     for volume in volumes:  # Unlike a replica, an old disk can be spread over several pools.
         pool, turn = pools[volume.name], volume.location.turn + 1
         location = DiskLocation(pool=pool, is_shared=is_shared(state, pool), turn=turn)

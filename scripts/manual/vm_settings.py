@@ -196,5 +196,7 @@ def class_table() -> list[str]:
             f for f in _IN_GROUP_ORDER if (f.field_class, f.is_copied) == (field_class, is_copied)
         )
         names = ", ".join(f"`{field.name}`" for field in fields)
+        if is_copied:
+            names += ", and `backup`, `replicate` and the I/O limits of each volume in `disks`"
         rows.append(f"| {title} | {names} | {' | '.join(effects)} |")
     return rows

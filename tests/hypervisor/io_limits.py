@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 import subprocess
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from xml.etree import ElementTree
@@ -75,6 +76,25 @@ async def disk_limits(host: Host, domain: Domain) -> list[tuple[int, int]]:
     disks = [disk for disk in inserted if disk and not disk["ro"]]
     assert len({disk.get("group") for disk in disks}) == 1
     return [(disk["bps"] // MIB, disk["iops"]) for disk in disks]
+
+
+async def disk_groups(host: Host, domain: Domain) -> list[tuple[int, int, int]]:
+    """Return MiB/s, IOPS and the number of disks of each budget, and of the unlimited disks."""
+    if isinstance(host, FakeHost):
+        booted = host._booted(domain)
+        limits, own = booted.io_limits, dict(booted.io_limits.volumes)
+        shared = ("", limits.disk_mib_per_second, limits.disk_iops)
+        found = [
+            shared,
+            *((d.name, *own[d.name]) if d.name in own else shared for d in booted.disks),
+        ]
+    else:
+        assert isinstance(host, LibvirtHost)
+        query = ("qemu-monitor-command", domain.uuid, "query-block")
+        devices = json.loads(await asyncio.to_thread(host.virsh, *query))["return"]
+        disks = [disk for device in devices if (disk := device.get("inserted")) and not disk["ro"]]
+        found = [(disk.get("group", ""), disk["bps"] // MIB, disk["iops"]) for disk in disks]
+    return sorted((rate, iops, count) for (_, rate, iops), count in Counter(found).items())
 
 
 async def network_limits(host: Host, domain: Domain) -> list[int]:

@@ -219,6 +219,7 @@ async def live_changes(node: InProcessNode) -> None:
         {"vcpus": 2, "memory_mib": 1536},
         {"nics": (NicSpec(), NicSpec(network="nat"))},
         {"disks": (DiskSpec(volume="live-data", size_mib=4),)},
+        {"disks": (DiskSpec(volume="live-data", backup=False, replicate=False, limit_iops=9),)},
         {"cdrom": "tiny"},
         {"disks": (), "cdrom": ""},
         {"max_vcpus": 8},

@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.forward import Forward
 from blixard.model.hardware import GuestClock
 from blixard.model.placement import PlacementSpec
-from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
+from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, WaitCondition
 from tests.support.waiting import wait_until
 from tests.support.web.accessibility import assert_accessible
 from tests.support.web.browser import navigate
@@ -151,6 +151,18 @@ def test_edit_changes_the_io_limits_and_the_page_shows_them(ui: Ui, cluster: Web
     expect(page.get_by_text("Disks: 200 MiB/s")).to_be_visible()
     expect(page.get_by_text("Each interface: 100 Mbit/s")).to_be_visible()
     assert cluster.client.vm(NAME).spec.disk_limit_iops == 0
+
+
+@pytest.mark.long
+def test_edit_changes_the_options_of_a_volume(ui: Ui, cluster: WebCluster) -> None:
+    disk = DiskSpec(volume="scratch", size_mib=1)
+    cluster.client.create_vm(replace(SPEC, disks=(disk,)))
+    page = ui.open(f"/edit-vm/{NAME}")
+    fill(page, **{"spec.disks[0].limit_iops": "70"})
+    page.get_by_label("Include in backups").uncheck()
+    page.locator("[data-confirm]").click()
+    expect(page.get_by_text("not backed up, at most 70 IOPS")).to_be_visible()
+    assert cluster.client.vm(NAME).spec.disks == (replace(disk, backup=False, limit_iops=70),)
 
 
 def test_edit_keeps_hidden_and_concurrently_changed_fields(ui: Ui, cluster: WebCluster) -> None:

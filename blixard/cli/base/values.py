@@ -5,16 +5,17 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TextIO, TypeVar
+from typing import Any, TextIO, TypeVar
 from weakref import WeakSet
 
 import typer
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET
 
 from blixard.config.text_files import TooLarge, read_stream, read_text
 from blixard.model.errors import BlixardError
 from blixard.model.hardware import DiskBus
 from blixard.model.syntax import parse as spelling
+from blixard.model.syntax.disk_options import VOLUME_KEYS
 from blixard.model.syntax.durations import parse_seconds
 from blixard.model.syntax.sizes import parse_mib
 from blixard.model.syntax.text_files import NotText
@@ -102,28 +103,37 @@ def with_port(address: str, known: str) -> str:
 
 
 def disks(items: Sequence[str] | None) -> tuple[DiskSpec, ...]:
-    """Parse repeated NAME[,size=SIZE][,bus=BUS][,read-only] options."""
+    """Parse repeated NAME[,KEY=VALUE...][,read-only] options."""
     return tuple(map(_parse_disk, items or ()))
 
 
 def _parse_disk(item: str) -> DiskSpec:
-    name, *rest = (word.strip() for word in item.split(","))
-    size, read_only = 0, False
-    bus: DiskBus | UnsetType = UNSET
-    for word in rest:
-        key, equals, value = word.partition("=")
-        if key.strip().lower() == "size" and equals:
-            size = size_mib(value)
-        elif key.strip().lower() == "bus" and value.strip().lower() in tuple(DiskBus):
-            bus = DiskBus(value.strip().lower())
-        elif word.lower() in {"read-only", "read_only", "readonly", "ro"}:
-            read_only = True
-        else:
-            raise typer.BadParameter(
-                f"{word!r} is not size=SIZE, bus={'|'.join(DiskBus)} or read-only",
-                param_hint="--volume",
-            )
-    return DiskSpec(volume=name, size_mib=size, read_only=read_only, bus=bus)
+    name, *words = (word.strip() for word in item.split(","))
+    return DiskSpec(volume=name, **dict(map(_parse_disk_option, words)))
+
+
+def _parse_disk_option(word: str) -> tuple[str, Any]:
+    """Return a field of DiskSpec and its value."""
+    key, equals, value = (part.strip() for part in word.partition("="))
+    match key.lower().replace("_", "-"), value.lower():
+        case "size", _ if equals:
+            return "size_mib", size_mib(value)
+        case "bus", bus if bus in tuple(DiskBus):
+            return "bus", DiskBus(bus)
+        case "read-only" | "readonly" | "ro", "" if not equals:
+            return "read_only", True
+        case "pool", pool if pool:
+            return "pool", value
+        case ("backup" | "replicate") as field, ("true" | "yes" | "false" | "no") as choice:
+            return field, UNSET if choice in {"true", "yes"} else False
+        case "rate-limit", _ if equals:
+            return "limit_mib_per_second", mib_per_second(value) or UNSET
+        case "iops-limit", number if number.isascii() and number.isdigit():
+            return "limit_iops", int(number) or UNSET
+    raise typer.BadParameter(
+        f"{word!r} is not {VOLUME_KEYS.replace('BUS', '|'.join(DiskBus))} or read-only",
+        param_hint="--volume",
+    )
 
 
 def split_image_reference(reference: str) -> tuple[str, str]:

@@ -20,6 +20,7 @@ from blixard.cli.base.values import (
 )
 from blixard.model.hardware import DiskBus, NicModel
 from blixard.model.placement import PlacementSpec
+from blixard.model.syntax.disk_options import VOLUME_KEYS, VOLUME_METAVAR
 from blixard.model.syntax.parse import name_list
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.syntax.validate import vm_spec
@@ -175,8 +176,9 @@ Volumes = Annotated[
     list[str] | None,
     typer.Option(
         "--volume",
-        metavar="NAME[,size=SIZE][,bus=BUS][,read-only]",
-        help=f"{field_help('disks')} Repeatable. Example: --volume data,size=10GiB.",
+        metavar=VOLUME_METAVAR,
+        help=f"{field_help('disks')} Keys: {VOLUME_KEYS}. Repeatable. "
+        "Example: --volume data,size=10GiB.",
         autocompletion=volume_names,
     ),
 ]

@@ -220,8 +220,16 @@ class SiteRecovery:
             self._record(name, f"failed over to {source}")
             return
         for volume in steps.volumes:
-            await self._restore_disk(vm, point, volume, volume)
-            self._record(name, f"restored volume {volume} from {source}")
+            try:
+                await self._restore_disk(vm, point, volume, volume)
+            except BlixardError as error:
+                is_excluded = any(d.volume == volume and not d.is_backed_up for d in vm.spec.disks)
+                if not (is_excluded and (error.code, error.field) == (Code.NOT_FOUND, "disk")):
+                    raise
+                await self._client.recreate_vm_disk(name, volume=volume)
+                self._record(name, f"created volume {volume} blank, because backups leave it out")
+            else:
+                self._record(name, f"restored volume {volume} from {source}")
         if steps.replaces_vm:
             is_live = await self._replace_vm(name, point, keep_volumes=steps.keeps_volumes)
             disks = "the root disk" if steps.keeps_volumes else "all disks"

@@ -24,6 +24,7 @@ from blixard.model.requests import (
     HealthCheckReply,
     ImageTransfer,
 )
+from blixard.model.syntax.disk_options import option_words
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.vm import Autostart, DiskSpec, NicSpec, SnapshotState, Vm, VmSnapshot, VmSpec
 from blixard.model.vm_fields import SETTINGS, Kind
@@ -223,10 +224,11 @@ def format_interface(nic: NicSpec) -> str:
 
 
 def format_volume(disk: DiskSpec) -> str:
-    """Format a VM's volume: its name, its size, and whether it is read-only."""
+    """Format a VM's volume: its name, its size and its options."""
     size = f" {format_mib(disk.size_mib)}" if disk.size_mib else ""
     bus = f" on {disk.bus}" if disk.bus else ""
-    return f"{disk.volume}{size}{bus}{' read-only' if disk.read_only else ''}"
+    options = "".join(f" {word}" for word in option_words(disk) if not word.startswith("bus="))
+    return f"{disk.volume}{size}{bus}{options}"
 
 
 def vm_line(vm: Vm) -> str:

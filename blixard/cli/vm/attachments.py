@@ -9,14 +9,16 @@ import typer
 from blixard.cli.base.completion import volume_names
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import disks
+from blixard.model.syntax.disk_options import VOLUME_KEYS, VOLUME_METAVAR
 from blixard.model.vm import DiskSpec, Vm
 
 AddVolumes = Annotated[
     list[str] | None,
     typer.Option(
         "--add-volume",
-        metavar="NAME[,size=SIZE][,bus=BUS][,read-only]",
+        metavar=VOLUME_METAVAR,
         help="Attach a volume, and keep the others. With a size, a missing volume is created. "
+        f"For an attached volume, the options replace all current ones. Keys: {VOLUME_KEYS}. "
         "Repeatable.",
         autocompletion=volume_names,
     ),

@@ -122,9 +122,12 @@ def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) 
 
 def _check_io_limits(domain: Domain) -> None:
     limits = domain.io_limits
-    for name in limits.__struct_fields__:
+    for name in ("disk_mib_per_second", "disk_iops", "network_mbit_per_second"):
         if getattr(limits, name) < 0:
             raise invalid(f"io_limits.{name}", f"{getattr(limits, name)} must not be negative")
+    for volume, budget in limits.volumes:
+        if min(budget) < 0:
+            raise invalid("io_limits.volumes", f"the limits of {volume} must not be negative")
     if limits.network_mbit_per_second and any(nic.network == USER_NETWORK for nic in domain.nics):
         raise invalid("io_limits.network_mbit_per_second", "cannot be enforced on network 'user'")
 

@@ -13,7 +13,7 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Any
 
-from blixard.model import cpu
+from blixard.model import cpu, io_limits
 from blixard.model.audit import CALLER_MAX
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.forward import FORWARDS
@@ -22,7 +22,7 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
 from blixard.model.syntax import static_addresses
 from blixard.model.syntax.parse import MAC_PATTERN
-from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, optional, or_empty
+from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, if_given, optional, or_empty
 from blixard.model.tenant import SHARED
 from blixard.model.vm import USER_NETWORK, DiskSpec, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, STORED_VCPUS_MAX, Field, FieldType, Kind
@@ -485,7 +485,6 @@ NIC: Mapping[str, Rule] = {
 NETWORKS = Rule(
     _check_networks, {"maxItems": BY_NAME["nics"].maximum, "items": NIC["network"].keywords}
 )
-DISK: Mapping[str, Rule] = {"volume": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)}
 
 _GROUPS = Rule(
     _check_groups,
@@ -508,6 +507,13 @@ def _range_rule(maximum: int, unit: str) -> Rule:
     return Rule(check, {"minimum": 0, "maximum": maximum})
 
 
+DISK: Mapping[str, Rule] = {
+    "volume": VM_NAME,
+    "size_mib": optional(VOLUME_SIZE, 0),
+    "pool": optional(VM_NAME),
+    "limit_mib_per_second": if_given(_range_rule(io_limits.DISK_MIB_PER_SECOND_MAX, "MiB/s")),
+    "limit_iops": if_given(_range_rule(io_limits.DISK_IOPS_MAX, "operations per second")),
+}
 PROTECT: Mapping[str, Rule] = {
     "copies": _range_rule(COPIES_MAX, "copies"),
     "every_seconds": _range_rule(EVERY_SECONDS_MAX, "seconds"),

@@ -225,7 +225,8 @@ class _BackupJob:
         backup = await handle.run(
             partial(self._publish, backup=backup, captured=captured, image=image)
         )
-        left_out = {disk.volume for disk in captured.vm.spec.disks} - set(backup.volumes)
+        left_out = {disk.volume for disk in captured.vm.spec.disks if disk.is_backed_up}
+        left_out -= set(backup.volumes)
         return BackupResult(
             backup,
             tuple(
@@ -407,7 +408,7 @@ class _BackupJob:
         position = self._ports.log_position()
         volume_readers = {volume_uuid(path): reader for path, reader in export.volumes.items()}
         require_recorded_volumes(state, vm, volume_readers.keys())
-        attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
+        attached = (state.volumes[disk.volume] for disk in vm.spec.disks if disk.is_backed_up)
         volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in volume_readers}
         readers = {_ROOT_DISK: export.root} | {uuid: volume_readers[uuid] for uuid in volumes}
         self._disks = {key: self._disks.get(key) or DiskCopy(None) for key in readers}
@@ -417,6 +418,8 @@ class _BackupJob:
             self._disks[key].add_changes(reader, base_bytes)
             await asyncio.sleep(0)
         self._base_checkpoint = export.checkpoint
+        for uuid in volume_readers.keys() - volumes.keys():
+            await volume_readers[uuid].keep_only(())  # Its writes then need no scratch space.
         for key, reader in readers.items():
             await reader.keep_only(await asyncio.to_thread(self._disks[key].dirty_extents))
         self._total_bytes = self._read_bytes + self._dirty_bytes()
@@ -487,7 +490,7 @@ class _BackupJob:
     ) -> VmBackup:
         """Write the last pack and then the manifest, which makes the backup visible. Blocking."""
         vm, chunks, cipher = captured.vm, store.chunks, store.directory.cipher
-        disks = tuple(disk for disk in vm.spec.disks if disk.volume in backup.volumes)
+        disks = tuple(d for d in vm.spec.disks if d.volume in backup.volumes or not d.is_backed_up)
         spec = replace(vm.spec, user_data="", disks=disks)
         discs = {"cdrom": vm.cdrom_sha256, "drivers": vm.drivers_sha256}
         layout = {manifest.LAYOUT_KEY: msgspec.to_builtins(vm.layout)} if vm.layout else {}

@@ -53,7 +53,8 @@ async def within_quota(
     if limits == BackupAmounts():
         yield
         return
-    volumes = filter(None, (state.volumes.get(disk.volume) for disk in vm.spec.disks))
+    names = (disk.volume for disk in vm.spec.disks if disk.is_backed_up)
+    volumes = filter(None, map(state.volumes.get, names))
     new = VmBackup(
         id=backup_id,
         store=ports.stores.resolve_name(store),

@@ -105,7 +105,7 @@ def lacks_image(state: ClusterState, vm: VmRecord, replica_node: str) -> bool:
 
 def replicated_volumes(state: ClusterState, vm: VmRecord) -> tuple[str, ...]:
     """Return the sorted UUIDs of the volumes that a replica must contain."""
-    volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
+    volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks if disk.is_replicated)
     return tuple(sorted(volume.uuid for volume in volumes if volume is not None))
 
 

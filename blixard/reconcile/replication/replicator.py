@@ -39,6 +39,7 @@ from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_since
 from blixard.state.nodes.links import is_cut
 from blixard.state.pools.replicas import replica_pool
+from blixard.state.replication.excluded_volumes import excluded_volumes
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.verification import is_verifying
 
@@ -169,11 +170,11 @@ class Replicator:
             self._release_flush_waiters(self._flush_requests)
             return math.inf
         paths = self._ports.vms.pools.paths
-        size = (
-            await in_thread(partial(_allocated_bytes, list(paths.disks(vm).values())))
-            if _is_size_unknown(vm)
-            else 0
-        )
+        size = 0
+        if _is_size_unknown(vm):
+            excluded = {volume.name for volume in excluded_volumes(state, vm)}
+            files = [path for name, path in paths.disks(vm).items() if name not in excluded]
+            size = await in_thread(partial(_allocated_bytes, files))
         size = max(size, 0, *(replica.size_bytes for replica in vm.kept_standbys))
         nodes = choose_replica_nodes(
             self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms()
@@ -292,6 +293,7 @@ class Replicator:
                         on_progress=on_progress,
                         before_checkpoint=partial(self._before_checkpoint, vm, replica.node),
                         mark=partial(self._mark_disks, vm),
+                        excluded={v.uuid for v in excluded_volumes(ports.vms.state(), vm)},
                         may_skip=upgrade_is_finished(ports.vms.state()),
                     )
             has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)

@@ -24,6 +24,7 @@ from blixard.hypervisor.contract.backend import (
 from blixard.hypervisor.contract.cpu import CpuShare
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.model.disk_limits import disk_budgets
 from blixard.model.hardware import DEFAULT_BOOT_ORDER, BootDevice
 from blixard.model.isolation import blocks_loopback
 from blixard.model.machine_layout import MachineLayout
@@ -54,6 +55,7 @@ def build_domain(
     buses = {disk.volume: disk.bus or None for disk in spec.disks}
     original_names = record.drill.volumes if record.drill else {}
     isolated_macs = _isolated_macs(record)
+    budgets = disk_budgets(spec)
     return Domain(
         uuid=record.uuid,
         name=record.name,
@@ -109,9 +111,10 @@ def build_domain(
         cpu_share=CpuShare(weight=spec.cpu_weight, limit=spec.cpu_limit),
         blocks_loopback=blocks_loopback(spec),
         io_limits=IoLimits(
-            disk_mib_per_second=spec.disk_limit_mib_per_second,
-            disk_iops=spec.disk_limit_iops,
+            disk_mib_per_second=budgets.shared.mib_per_second,
+            disk_iops=budgets.shared.iops,
             network_mbit_per_second=spec.network_limit_mbit_per_second,
+            volumes=tuple(budgets.by_volume.items()),
         ),
     )
 

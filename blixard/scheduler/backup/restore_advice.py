@@ -13,6 +13,8 @@ from msgspec.structs import replace
 from blixard.model.advice import Confirmation, advise
 from blixard.model.live_copy import LiveCopyKind
 from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.disk_options import option_words
+from blixard.model.tenant import DEFAULT
 from blixard.model.vm import DiskSpec
 from blixard.scheduler.recovery.vm_steps import restore_steps
 from blixard.state.cluster import ClusterState
@@ -41,7 +43,7 @@ def damaged_disks_advice(state: ClusterState, vm: VmRecord) -> str:
             + f", and delete the damaged VM after you have saved {needed}"
         )
     commands, note = [f"vm stop {vm.name}"], ""
-    if len(damaged) > len(vm.spec.disks):
+    if len(damaged) > len(vm.spec.disks) and all(disk.is_backed_up for disk in vm.spec.disks):
         commands += _unprotected(state, vm, vm.spec.disks, f"{restore} --replace")
     else:
         if volumes := damaged - {""}:
@@ -56,9 +58,15 @@ def lost_disks_advice(state: ClusterState, vm: VmRecord) -> str:
     """Return how to restore the VM's lost disks, with the steps of ``restore-vms``."""
     lost = lost_disks(vm)
     steps = restore_steps(vm.spec, "" in lost, tuple(filter(None, lost)))
+    excluded = {disk.volume for disk in vm.spec.disks if not disk.is_backed_up}
     commands = [
-        f"vm backup restore-disk {vm.name} --disk {name} --to {name}" for name in steps.volumes
+        f"vm recreate-disk {vm.name} --volume {name}"
+        if name in excluded
+        else f"vm backup restore-disk {vm.name} --disk {name} --to {name}"
+        for name in steps.volumes
     ]
+    if excluded.issuperset(lost):
+        return f"{_run(commands)} for a blank disk, because backups leave the lost data out"
     if steps.replaces_vm:
         option = " --keep-volumes" if steps.keeps_volumes else ""
         commands.append(f"vm backup restore {vm.name} --replace{option}")
@@ -133,23 +141,22 @@ def _restored_names(original: str) -> Iterable[str]:
 def _swap_volumes(state: ClusterState, vm: VmRecord, damaged: Container[str]) -> list[str]:
     """Return the commands that attach restored volumes. The damaged volumes are only detached."""
     commands, new_names = [], dict[str, str]()
-    for name in (disk.volume for disk in vm.spec.disks if disk.volume in damaged):
+    for disk in (disk for disk in vm.spec.disks if disk.volume in damaged):
+        name = disk.volume
         unused = (new for new in _restored_names(name) if new not in state.volumes)
         new_names[name] = next(new for new in unused if new not in new_names.values())
         pool = volume.location.pool if (volume := state.volumes.get(name)) else ""
         restore = f"vm backup restore-disk {vm.name} --disk {name} --to {new_names[name]}"
+        if not disk.is_backed_up:
+            restore = f"volume create {new_names[name]} --size {disk.size_mib}MiB"
+            restore += "" if vm.owner == DEFAULT else f" --tenant {vm.owner}"
         commands.append(f"{restore} --pool {pool}" if pool else restore)
     disks = (replace(d, volume=new_names.get(d.volume, d.volume)) for d in vm.spec.disks)
     return [*commands, _attach_only(vm, disks)]
 
 
 def _attach_only(vm: VmRecord, disks: Iterable[DiskSpec]) -> str:
-    options = " ".join(
-        f"--volume {disk.volume}"
-        + (f",bus={disk.bus}" if disk.bus else "")
-        + (",read-only" if disk.read_only else "")
-        for disk in disks
-    )
+    options = " ".join(f"--volume {','.join((d.volume, *option_words(d)))}" for d in disks)
     return f"vm update {vm.name} {options or '--no-volumes'}"
 
 

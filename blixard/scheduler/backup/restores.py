@@ -17,6 +17,7 @@ from blixard.model.replicated.firmware_state import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
+from blixard.scheduler.backup.excluded_volumes import with_current_options
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.scheduler.vm import identity, static_addresses
 from blixard.scheduler.vm.clones import cloned_volume_name
@@ -86,14 +87,16 @@ def adapt_spec(
                 )
                 image = None
             spec = replace(spec, **{drive: "" if image is None else image.key})
-    own_volumes = set() if replaced_vm is None else {disk.volume for disk in replaced_vm.spec.disks}
+    current = {disk.volume: disk for disk in (replaced_spec.disks if replaced_spec else ())}
+    own_volumes = set(current)
     disks: list[DiskSpec] = []
     for disk in backup_spec.disks:
         others = {other.volume for other in (*backup_spec.disks, *disks) if other is not disk}
         volume = _free_volume_name(
             disk.volume, backup_spec.name, name, (used_volume_names - own_volumes) | others, others
         )
-        disks.append(replace(disk, volume=volume))
+        restored = with_current_options(disk, current[volume]) if volume in current else disk
+        disks.append(replace(restored, volume=volume))
         if volume != disk.volume:
             warnings.append(
                 f"volume {disk.volume} already exists, so the restored volume is named {volume}: "

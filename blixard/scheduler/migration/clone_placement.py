@@ -23,7 +23,7 @@ from blixard.model.vm import Power, VmState
 from blixard.scheduler.migration.plan import MigrationRequest, migration_objections, plan_migration
 from blixard.scheduler.placement import filters
 from blixard.scheduler.placement.scores import soft_affinity_counts
-from blixard.scheduler.vm import ha_checks
+from blixard.scheduler.vm import disk_options, ha_checks
 from blixard.scheduler.vm.update import DesiredVm, VmPlan
 from blixard.state.activities import vm_activities
 from blixard.state.activities.kinds import Effect
@@ -99,6 +99,7 @@ def _check_target(state: ClusterState, clone: VmRecord, node: str) -> None:
         return
     if clone.spec.ha is HaMode.RESTART:
         ha_checks.check_cluster(state, node)
+    disk_options.check_pools(state, clone.spec, node=node, tenant="")
     # The copied volumes have no records yet, and will be in the pool of the root disk.
     disks = tuple(disk for disk in clone.spec.disks if disk.volume in state.volumes)
     copied = replace(

@@ -28,6 +28,8 @@ def replica_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
         return "the VM's disks are damaged"
     if vm.report.state is VmState.PAUSED:
         return "the guest is paused"
+    if excluded := [disk.volume for disk in vm.spec.disks if not disk.is_replicated]:
+        return f"volume {excluded[0]} is left out of the replica"
     volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
     if set(replica.volumes) != {volume.uuid for volume in volumes if volume is not None}:
         return "the replica has other volumes than the VM"

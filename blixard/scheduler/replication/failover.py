@@ -232,6 +232,14 @@ def _failover_notes(
                 f"volume {disk.volume} is not {source}: the volume is detached and stays on "
                 f"{vm.node}"
             )
+        elif not (disk.is_replicated or vm.location.is_shared):
+            result = "the VM gets it blank"
+            if state.volumes[disk.volume].uuid in replica.volumes:
+                result = "the VM gets it blank, unless the replica still has it"
+            yield (
+                f"volume {disk.volume} is left out of replicas: {result}. Its data stays in the "
+                f"old disk on {vm.node}"
+            )
     if vm.kept_snapshots and not new_vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         why = (

@@ -15,6 +15,7 @@ from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm
 from blixard.scheduler.vm import hardware, identity, labels, nics, static_addresses
+from blixard.scheduler.vm.disk_options import requested_pool
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.access import vm_limits
 from blixard.state.activities import vm_activities
@@ -66,6 +67,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
     creation = new_vm.plan_create(state, complete_request, draft, source.node)
     assert isinstance(creation.body, c.CreateVm)
     vm = creation.body.vm
+    _check_pools_of_copies(state, vm.spec, copies)
     if desired.from_snapshot and (reason := snapshot_clone_blocker(state, source, vm.spec.pool)):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="from_snapshot")
     if vm.layout:
@@ -182,6 +184,17 @@ def _clone_disks(
         clone_disks.append(replace(disk, size_mib=disk.size_mib or original.size_mib))
         copies[disk.volume] = original.volume
     return tuple(clone_disks), copies
+
+
+def _check_pools_of_copies(state: ClusterState, spec: VmSpec, copies: dict[str, str]) -> None:
+    for position, disk in enumerate(spec.disks):
+        if disk.volume in copies and requested_pool(state, spec, disk) != spec.pool:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                "a clone's volumes are copied into the pool of its root disk: omit the pool of "
+                f"volume {disk.volume}, and set it once the clone exists",
+                field=f"spec.disks[{position}].pool",
+            )
 
 
 def _check_volume_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:

@@ -23,6 +23,7 @@ from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import (
     address_conflicts,
     addresses,
+    disk_options,
     ha_checks,
     hardware,
     nics,
@@ -75,6 +76,8 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
     spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)
     spec_checks.check_network_limit(spec)
+    if not desired.has_saved_spec:  # A restore drops the limits that do not fit.
+        disk_options.check_limits(spec)
     hardware.check_devices(spec)
     ha_checks.check_spec(state, spec)
     power = Power.STOPPED

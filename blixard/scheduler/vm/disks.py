@@ -16,11 +16,13 @@ from blixard.model.syntax import validate
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import DeletionProtection, VolumeRecord
+from blixard.scheduler.vm import disk_options
 from blixard.scheduler.vm.ha_checks import check_volume_move
 from blixard.scheduler.vm.volume_moves import move_blocker, node_for_new_volume
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of_record
 from blixard.state.pools.disks import access_blocker, new_location
+from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.volume_moves import pending_move
 from blixard.state.vm.volumes import is_attachable_at_once
@@ -64,11 +66,13 @@ def resolve_media(
     :raises BlixardError: naming the disk or CD-ROM that the VM cannot have.
     """
     if record is not None:
-        _check_replica_kept(record, spec)
+        _check_replica_kept(state, record, spec)
     disks, created = [], []
     for position, disk in enumerate(spec.disks):
         field = f"spec.disks[{position}]"
         volume = state.volumes.get(disk.volume)
+        pool = disk_options.requested_pool(state, spec, disk)
+        has_pool = pool == (spec.pool if volume is None else volume.pool or "")
         if volume is None:
             if not disk.size_mib:
                 raise BlixardError(
@@ -76,7 +80,7 @@ def resolve_media(
                     f"there is no volume {disk.volume}: set size_mib to create it",
                     field=f"{field}.volume",
                 )
-            volume = _new_volume(state, disk.volume, disk.size_mib, node, spec.pool)
+            volume = _new_volume(state, disk.volume, disk.size_mib, node, pool)
             created.append(volume)
         else:
             attached_vm = state.vm_by_volume(disk.volume)
@@ -84,12 +88,29 @@ def resolve_media(
                 _check_not_lost(volume, f"{field}.volume")
             _check_free(volume, None if attached_vm is record else attached_vm, f"{field}.volume")
             _check_node(state, volume, node, f"{field}.volume", may_move=may_move_volumes)
-        disks.append(_with_volume_size(disk, volume, f"{field}.size_mib"))
+        sized = _with_volume_size(disk, volume, f"{field}.size_mib")
+        disks.append(_without_defaults(sized, has_pool=has_pool))
     if disks:
         spec = replace(spec, disks=tuple(disks))
+        disk_options.check_pools(state, spec, node=node, tenant=tenant)
     spec, cdrom = _resolve_disc(state, spec, record, node, tenant, "cdrom")
     spec, drivers = _resolve_disc(state, spec, record, node, tenant, "drivers")
     return ResolvedMedia(spec, tuple(created), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
+
+
+def _without_defaults(disk: DiskSpec, *, has_pool: bool) -> DiskSpec:
+    """Return the disk without the options that change nothing, so that equal disks compare equal.
+
+    :param has_pool: the volume is in the disk's pool even without that option.
+    """
+    return replace(
+        disk,
+        pool=UNSET if has_pool else disk.pool,
+        backup=UNSET if disk.is_backed_up else False,
+        replicate=UNSET if disk.is_replicated else False,
+        limit_mib_per_second=disk.limit_mib_per_second or UNSET,
+        limit_iops=disk.limit_iops or UNSET,
+    )
 
 
 def _new_volume(
@@ -212,8 +233,8 @@ def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:
     return VolumePlan(body, before=volume, actions=("delete",))
 
 
-def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
-    """Refuse to detach a damaged volume from a replicated VM.
+def _check_replica_kept(state: ClusterState, record: VmRecord, spec: VmSpec) -> None:
+    """Refuse to detach a damaged volume from a replicated VM, or to stop replicating it.
 
     The next replication would remove the volume from the replica, and the replica holds the only
     intact copy of that volume.
@@ -221,11 +242,16 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
     if not (spec.protect.copies and record.has_copy):
         return
     attached = {"", *(disk.volume for disk in spec.disks)}
+    excluded = {disk.volume for disk in spec.disks if not disk.is_replicated}
+    excluded -= {disk.volume for disk in record.spec.disks if not disk.is_replicated}
     for damage in known_damage(record):
-        if damage.volume not in attached:
+        if is_outside_replicas(state, record, damage.volume):
+            continue
+        if damage.volume not in attached - excluded:
+            change = "leaving it out" if damage.volume in excluded else "detaching it"
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"volume {damage.volume} is damaged, and detaching it would delete its intact "
+                f"volume {damage.volume} is damaged, and {change} would delete its intact "
                 f"replica: run blixard vm recover {record.name}, or discard the replica with "
                 "--copies 0",
                 field="spec.disks",

@@ -8,6 +8,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
+from blixard.scheduler.vm.disk_options import requested_pool
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.ha.pool_reservation import has_room_for_failover
@@ -28,11 +29,11 @@ def check_spec(state: ClusterState, spec: VmSpec) -> None:
     if spec.ha is not HaMode.RESTART:
         return
     if is_shared(state, spec.pool):
-        for volume in filter(None, (state.volumes.get(disk.volume) for disk in spec.disks)):
-            if not is_shared(state, volume.pool or ""):
+        for disk in spec.disks:
+            if not is_shared(state, requested_pool(state, spec, disk)):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"high availability needs all disks on shared pools: move volume {volume.name} "
+                    f"high availability needs all disks on shared pools: move volume {disk.volume} "
                     f"to pool {spec.pool} first, or set ha to none",
                     field="spec.ha",
                 )

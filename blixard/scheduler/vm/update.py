@@ -37,6 +37,7 @@ from blixard.scheduler.recovery.warnings import request_warnings
 from blixard.scheduler.vm import (
     address_conflicts,
     addresses,
+    disk_options,
     ha_checks,
     hardware,
     identity,
@@ -313,6 +314,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             spec_checks.check_pool(state, spec, new_owner or owner)
         spec_checks.check_limits(spec, desired.given)
         spec_checks.check_network_limit(spec)
+        disk_options.check_limits(spec)
         hardware.check_devices(spec)
         ha_checks.check_spec(state, spec)
     if spec.cpu_model != record.spec.cpu_model:
@@ -428,6 +430,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             *platform.cpu_model_warnings(state, record, spec),
             *path_warnings,
             *pool_warnings,
+            *disk_options.change_warnings(record.spec, spec),
             *identity.change_warnings(record.spec, spec),
             *login_plan.warnings,
             *static_addresses.change_warnings(record.spec, spec),

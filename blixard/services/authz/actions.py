@@ -242,8 +242,10 @@ def _disk_actions(
         resource = resource_of(volume)
         if disk.volume not in old_volumes:
             yield Action(method, resource)
-        if disk.size_mib > volume.size_mib:
+        if disk.size_mib > volume.size_mib or disk.pool:
             yield Action("VolumeService/ResizeVolume", resource, implied=True)
+        if disk.pool:  # A plan keeps only a pool to which the volume moves.
+            yield Action("VolumeService/ApplyVolume", resource)
     for name in sorted(old_volumes - {disk.volume for disk in new.disks}):
         if (volume := state.volumes.get(name)) is not None:
             yield Action(method, resource_of(volume), implied=True)

@@ -203,7 +203,7 @@ class _Drill:
                 self._result = replace(self._result, at_ms=node_ctx.now_ms(), operation=run.id)
                 stopwatch = _Stopwatch()
                 writer = RestoreWriter(
-                    node_ctx, handle, manifest.body, run.on_progress, plan.disk_pools
+                    node_ctx, handle, plan.body, run.on_progress, plan.disk_pools
                 )
                 await writer.check()
                 async with self._import_tracker.track_import():

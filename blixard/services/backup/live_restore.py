@@ -33,7 +33,7 @@ class LiveRestore:
         self._ctx, self._plan, self._handle, self._writer = ctx, plan, handle, writer
         backup, self._label = plan.backup, label_of(plan.backup)
         status = LiveCopyStatus(LiveCopyKind.RESTORE, f"backup {backup.id} in {backup.store}")
-        self._start = LiveCopyStart(ctx, status, source_parameters(backup))
+        self._start = LiveCopyStart(ctx, status, source_parameters(backup, plan.body))
         self._image: StoredImage | None = None
 
     async def check(self, *, thorough: bool) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from blixard.backups import pins
 from blixard.backups.guest_disks import GuestDisks
@@ -19,6 +20,8 @@ from blixard.backups.manifest import (
     Image,
     ManifestBody,
     StoredContent,
+    Volume,
+    blank_volume,
 )
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.reading import ContentReader, Run
@@ -46,9 +49,15 @@ def head_start_seconds(contents: Iterable[StoredContent]) -> float:
     return min(gibibytes * HEAD_START_SECONDS_PER_GIB, HEAD_START_SECONDS_MAX)
 
 
-def source_parameters(backup: VmBackup) -> dict[str, str]:
-    """Return the `LiveCopy.parameters` from which `BackupSource` finds a backup."""
-    return {"store": backup.store, "backup": backup.id, "name": backup.name, "uuid": backup.uuid}
+def source_parameters(backup: VmBackup, restored: ManifestBody) -> dict[str, str]:
+    """Return the `LiveCopy.parameters` from which `BackupSource` finds a backup.
+
+    :param restored: has the volumes that are copied. Unless those are the backup's first volumes,
+        the parameter ``volumes`` lists their names, with an empty name for a blank volume.
+    """
+    found = {"store": backup.store, "backup": backup.id, "name": backup.name, "uuid": backup.uuid}
+    names = tuple(volume.name for volume in restored.volumes)
+    return found if names == backup.volumes[: len(names)] else found | {"volumes": ",".join(names)}
 
 
 async def _checkpoint(job: CopyJob, disk: int) -> Checkpoint:
@@ -78,6 +87,7 @@ class BackupSource:
         parameters = vm.live_copy.parameters
         self._store = parameters["store"]
         self._label = BackupLabel(parameters["name"], parameters["uuid"], parameters["backup"])
+        self._sizes_mib = [d.size_mib for d in vm.spec.disks if d.volume in self._copy.volumes]
         self._body: ManifestBody | None = None
         self._guest: _GuestJob | None = None
         self._opening, self._stack, self._is_closed = asyncio.Lock(), AsyncExitStack(), False
@@ -115,8 +125,7 @@ class BackupSource:
                 recording_damage(handle, self._label),
             ):
                 body, reader = await handle.run(self._body_in), await handle.run(open_reader)
-                volumes = body.volumes[: len(self._copy.volumes)]
-                contents = [body.root, *(volume.content for volume in volumes)]
+                contents = [body.root, *(volume.content for volume in body.volumes)]
                 if self._is_first_attempt:
                     self._is_first_attempt = False
                     # No event marks the end of a boot, because a guest need not have an agent.
@@ -163,8 +172,19 @@ class BackupSource:
 
     def _body_in(self, store: OpenStore) -> ManifestBody:
         store.backup_to_read = self._label
-        self._body = self._body or store.directory.read_manifest(self._label).body
+        if self._body is None:
+            body = store.directory.read_manifest(self._label).body
+            self._body = replace(body, volumes=self._copied_volumes(body))
         return self._body
+
+    def _copied_volumes(self, body: ManifestBody) -> tuple[Volume, ...]:
+        if (names := self._copy.parameters.get("volumes")) is None:
+            return body.volumes[: len(self._copy.volumes)]
+        saved = {volume.name: volume for volume in body.volumes}
+        return tuple(
+            saved[name] if name else blank_volume(size_mib)
+            for name, size_mib in zip(names.split(","), self._sizes_mib, strict=True)
+        )
 
     async def _copy_image(
         self, job: CopyJob, handle: StoreHandle, reader: ContentReader, image: Image

@@ -149,7 +149,7 @@ class RestoreService:
             writer = RestoreWriter(
                 node_ctx,
                 handle,
-                manifest.body,
+                restore_plan.body,
                 steps.progress,
                 restore_plan.disk_pools,
                 steps.is_cancelled,
@@ -232,7 +232,7 @@ def decode_spec(manifest: Manifest) -> VmSpec:
         raise CorruptDataError(
             f"contains a VM spec from a newer version: {shown(str(error))}"
         ) from error
-    if tuple(disk.volume for disk in spec.disks) != manifest.backup.volumes:
+    if tuple(disk.volume for disk in spec.disks if disk.is_backed_up) != manifest.backup.volumes:
         raise CorruptDataError("contains volumes that do not match its VM spec")
     return spec
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.backups.manifest import Manifest
+from blixard.backups.manifest import Manifest, Volume, blank_volume
 from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
@@ -19,7 +19,7 @@ from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState
 from blixard.model.volume import MIB
-from blixard.scheduler.backup import networks, restores
+from blixard.scheduler.backup import excluded_volumes, networks, restores
 from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.pools import choose_pools, require_no_empty_pool
@@ -51,6 +51,8 @@ from blixard.state.vm import addresses
 class RestorePlan:
     """The plan for restoring one VM. `warnings` holds the warnings of the latest `decide` call.
 
+    `spec` and `body` have only the volumes that the restore writes, including the blank ones.
+
     :param spec: the spec from the backup, with its user-data decrypted.
     :param fence: set if the VM to replace is on another node whose host is off.
     :param node: the node that gets the VM, if that is not this node.
@@ -66,17 +68,23 @@ class RestorePlan:
         fence: Fence | None,
         node: str = "",
     ) -> None:
-        self._ctx, self._request, self._body = ctx, request, manifest.body
+        self._ctx, self._request = ctx, request
         self._fence, self._node = fence, node or ctx.node_ctx.node
         self.backup, self._name = manifest.backup, request.new_name or request.name
-        sizes = (-(-volume.content.size_bytes // MIB) for volume in manifest.body.volumes)
-        disks = (replace(disk, size_mib=mib) for disk, mib in zip(spec.disks, sizes, strict=True))
+        self._original_vm = vm_to_replace(ctx.node_ctx.state, request)
+        self._saved_disks = spec.disks
+        self._spared = self._spared_volumes(ctx.node_ctx.state, self._original_vm)
+        written = _written_volumes(spec, manifest, {disk.volume for disk in self._spared})
+        self.body = replace(manifest.body, volumes=tuple(volume for _, volume in written))
+        disks = (
+            replace(disk, size_mib=-(-volume.content.size_bytes // MIB), pool=UNSET)
+            for disk, volume in written
+        )
         self.spec = replace(
             spec, disks=tuple(disks), disk_mib=-(-manifest.body.root.size_bytes // MIB)
         )
         validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
         check_identity(ctx.node_ctx.state, request, self.backup)
-        self._original_vm = vm_to_replace(ctx.node_ctx.state, request)
         self._tenant = self._resolve_tenant()
         random = ctx.node_ctx.random
         self.is_new = is_copy(ctx.node_ctx.state, request, self.backup)
@@ -84,7 +92,7 @@ class RestorePlan:
             generate_uuid(random) if self.is_new else (self._original_vm or self.backup).uuid
         )
         self.staging_id = generate_uuid(random)
-        self.volume_uuids = [generate_uuid(random) for _ in spec.disks]
+        self.volume_uuids = [generate_uuid(random) for _ in written]
         self.warnings: tuple[str, ...] = ()
         self.disk_pools: tuple[str, ...] = ()
         """Where the root disk and each volume are written. The first `decide` call fixes this."""
@@ -104,17 +112,20 @@ class RestorePlan:
             if fenced_vm is None
             else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=self._node))
         )
-        kept_disks: tuple[DiskSpec, ...] = ()
-        if local_vm is not None and self._request.keep_volumes:
-            kept_disks = local_vm.spec.disks
-            local_vm = replace(local_vm, spec=replace(local_vm.spec, disks=()))
+        spared = self._spared_volumes(state, old)
+        if local_vm is not None:
+            others = tuple(disk for disk in local_vm.spec.disks if disk not in spared)
+            local_vm = replace(local_vm, spec=replace(local_vm.spec, disks=others))
+        if not self._request.keep_volumes and _names(spared) != _names(self._spared):
+            message = f"the volumes of VM {self._name} changed during the restore: try again"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
         adapted = restores.adapt_spec(
             state,
             self.spec,
             self._name,
             replaced_vm=local_vm,
             keep_identity=self.uuid == self.backup.uuid,
-            discs=self._body.discs,
+            discs=self.body.discs,
             used_volume_names=frozenset(node_ctx.state_machine.state.volumes),
             lost_node="" if fenced_vm is None else fenced_vm.node,
         )
@@ -155,16 +166,21 @@ class RestorePlan:
         if layout:
             same_vm = old if self.uuid == self.backup.uuid else None
             layout = restored_layout(layout, self.spec, spec, same_vm)
+        all_disks = excluded_volumes.with_spared(spec.disks, spared, self._saved_disks)
+        validate.disks(all_disks, "backup")
+        complete, option_warnings = excluded_volumes.with_usable_options(
+            state, replace(spec, disks=all_disks)
+        )
         vm = replace(
             create_command.vm,
             uuid=self.uuid,
-            disk_bytes=self._body.root.size_bytes,
+            disk_bytes=self.body.root.size_bytes,
             layout=layout,
             # The guest has had its first boot, so a clone must not inherit the user-data.
             power_generation=create_command.vm.power_generation or int(bool(spec.user_data)),
             spec=replace(
                 spec,
-                disks=kept_disks or spec.disks,
+                disks=complete.disks,
                 placement=placement,
                 network_config=nics.replace_macs(spec.network_config, self.spec.nics, spec.nics),
             ),
@@ -186,9 +202,13 @@ class RestorePlan:
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
-        self.warnings += device_warnings + layout_warnings
+        self.warnings += device_warnings + layout_warnings + option_warnings
+        if not self._request.keep_volumes:
+            pairs = zip(spec.disks, self.spec.disks, strict=True)
+            blank = [new.volume for new, saved in pairs if not saved.is_backed_up]
+            self.warnings += tuple(excluded_volumes.warnings(self._saved_disks, spared, blank))
         self.warnings += restores.blank_firmware_warnings(
-            spec, self._body.tpm.size_bytes, self._body.variables.size_bytes
+            spec, self.body.tpm.size_bytes, self.body.variables.size_bytes
         )
         if old is not None:
             self.warnings += restores.address_warnings(self.spec.nics, spec.nics)
@@ -213,10 +233,19 @@ class RestorePlan:
             platform=create_command.platform,
         )
 
+    def _spared_volumes(self, state: ClusterState, old: VmRecord | None) -> tuple[DiskSpec, ...]:
+        if old is None:
+            return ()
+        if self._request.keep_volumes:
+            return old.spec.disks
+        return excluded_volumes.spared_volumes(
+            state, old, self._saved_disks, host_is_off=self._fence is not None
+        )
+
     def _saved_layout(self, state: ClusterState) -> MachineLayout | None:
         """Return the backup's machine layout. For an older backup, its VM's is the best guess."""
         source = state.vms.get(self.backup.uuid)
-        return self._body.layout() or (source.layout or None if source else None)
+        return self.body.layout() or (source.layout or None if source else None)
 
     def _fix_disk_pools(self, chosen: tuple[str, ...]) -> None:
         if not self.disk_pools:
@@ -355,7 +384,7 @@ class RestorePlan:
         name if that is free, and otherwise a name derived from the VM's name. A name of the image
         catalogue stays free, because all tenants need that name for the vendor's file.
         """
-        original, node_ctx = self._body.image, self._ctx.node_ctx
+        original, node_ctx = self.body.image, self._ctx.node_ctx
         if original.sha256 == EMPTY_BASE.sha256:
             return EMPTY_BASE
         record = ImageRecord(
@@ -392,6 +421,19 @@ class RestorePlan:
             f"the backup's image cannot be stored as {record.key} or {candidate.key}, because both "
             "names are in use: choose another name",
         )
+
+
+def _written_volumes(
+    spec: VmSpec, manifest: Manifest, spared: set[str]
+) -> list[tuple[DiskSpec, Volume]]:
+    """Pair the disks with their data by position, because a drill renames the disks."""
+    saved = iter(manifest.body.volumes)
+    pairs = [(d, next(saved) if d.is_backed_up else blank_volume(d.size_mib)) for d in spec.disks]
+    return [(disk, volume) for disk, volume in pairs if disk.volume not in spared]
+
+
+def _names(disks: tuple[DiskSpec, ...]) -> set[str]:
+    return {disk.volume for disk in disks}
 
 
 def _dead_host_hint(state: ClusterState, vm: VmRecord) -> str:

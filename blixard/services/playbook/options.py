@@ -83,6 +83,8 @@ _RENAMED: Mapping[tuple[type, str], tuple[str, _Format]] = {
     (BackupScheduleSpec, "every_seconds"): ("every", duration),
     (OffsiteCopySpec, "every_seconds"): ("every", duration),
     (DiskSpec, "size_mib"): ("size", size),
+    (DiskSpec, "limit_mib_per_second"): ("rate_limit", "{}MiB/s".format),
+    (DiskSpec, "limit_iops"): ("iops_limit", _plain),
     (DrillSchedule, "every_seconds"): ("every", duration),
     (DrillSchedule, "timeout_seconds"): ("boot_timeout", duration),
     (PlacementRules, "memory_per_mille"): ("memory_overcommit", lambda value: value / 1000),

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from msgspec.structs import replace
+
 from blixard.model.errors import BlixardError
 from blixard.model.notification import TargetType, WebhookFormat
 from blixard.model.placement import ANY_NODE
-from blixard.model.pool import PoolRecord
+from blixard.model.pool import DEFAULT_POOL, PoolRecord
 from blixard.model.replicated.notifications import TargetRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.vm import Power, VmState
@@ -150,10 +152,10 @@ class _PlayBuilder:
         # VMs with a given node come first, so that the scheduler places the other VMs around them.
         pinned = self._placement.pinned
         for vm in sorted(self._selection.vms, key=lambda vm: not (vm.home or vm.name in pinned)):
-            self._add_vm(vm, images.get(vm.image))
+            self._add_vm(_with_volume_pools(vm, created_with_vm), images.get(vm.image))
             for disk in vm.spec.disks:
                 if disk.volume in created_with_vm:
-                    self._add_volume_settings(created_with_vm[disk.volume], vm)
+                    self._add_volume_settings(created_with_vm[disk.volume])
         for vm in self._selection.vms:
             self._add_final_placement(vm)
         self._warn_about_placement()
@@ -185,12 +187,11 @@ class _PlayBuilder:
                 f"some VMs: {', '.join(sorted(full))}"
             )
 
-    def _add_volume_settings(self, volume: VolumeRecord, vm: VmRecord) -> None:
+    def _add_volume_settings(self, volume: VolumeRecord) -> None:
         """Add a task for the settings that the VM's task cannot give its volume, if any."""
         options = convert.volume_options(volume)
         del options["size"]
-        if options.pop("pool", "") != vm.spec.pool:
-            options["pool"] = volume.pool or "default"
+        options.pop("pool", None)
         if options != identity(volume.name, volume.owner):
             self._add(f"Volume {volume.name}", "volume", options)
 
@@ -262,3 +263,14 @@ class _PlayBuilder:
             self._add(title, "quota", convert.quota_options(state.quotas[tenant]))
         for name in self._names(Section.POLICIES):
             self._add(f"Policy {name}", "policy", {"name": name, "text": state.policies[name].text})
+
+
+def _with_volume_pools(vm: VmRecord, volumes: Mapping[str, VolumeRecord]) -> VmRecord:
+    """Name the pool of each of `volumes` that the VM's task would create in another pool."""
+    disks = (
+        replace(disk, pool=volume.pool or DEFAULT_POOL)
+        if (volume := volumes.get(disk.volume)) and (volume.pool or "") != vm.spec.pool
+        else disk
+        for disk in vm.spec.disks
+    )
+    return replace(vm, spec=replace(vm.spec, disks=tuple(disks)))

@@ -15,6 +15,7 @@ from blixard.services.problems.strays import survivor_advice
 from blixard.services.problems.text import join_names
 from blixard.state.catch_up_status import seems_deleted
 from blixard.state.liveness import unreachable_since
+from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.replication.old_disk_contents import disk_pools
 from blixard.state.replication.recovery_points import recorded_points
 from blixard.state.vm.lost_disks import lost_disks
@@ -61,6 +62,10 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
             "the VM seems to have been deleted after the state backup: see "
             "'blixard cluster recovery status'"
         )
+    lost = lost_disks(vm)
+    if lost and vm.has_copy and all(is_outside_replicas(facts.state, vm, name) for name in lost):
+        remedy = f"replicas leave the lost data out: {lost_disks_advice(facts.state, vm)}"
+        return _with_blank_disk(vm, remedy)
     best = best_point(recorded_points(facts.state, vm, facts.now_ms))
     if best is not None and best.kind is PointKind.REPLICA:
         return vm_remedies.for_damaged_disk(facts, vm)
@@ -78,6 +83,13 @@ def loss_remedy(facts: Facts, vm: VmRecord) -> str:
             f"old disk {best.id} may be the newest copy: see "
             f"'blixard vm recovery-points {vm.name}'. Otherwise, {remedy}"
         )
+    return _with_blank_disk(vm, remedy)
+
+
+def _with_blank_disk(vm: VmRecord, remedy: str) -> str:
+    """Add the last resort, unless it is the only remedy because backups leave the volumes out."""
+    if {disk.volume for disk in vm.spec.disks if not disk.is_backed_up} >= {*lost_disks(vm)}:
+        return remedy
     option = "" if "" in lost_disks(vm) else " --volume"
     return f"{remedy}. Without any copy, vm recreate-disk{option} gives the VM a blank disk"
 

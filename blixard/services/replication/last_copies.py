@@ -38,12 +38,18 @@ async def check_old_disk_deletion(node_ctx: NodeContext, key: str) -> None:
 async def check_replication_change(node_ctx: NodeContext, desired: DesiredVm) -> None:
     """Refuse to turn replication off if a replica is the best copy of a VM without usable disks.
 
-    Any lower number of replicas is safe, because the VM's node then keeps complete replicas first.
+    The same holds for leaving a volume out of the replicas. Any lower number of replicas is safe,
+    because the VM's node then keeps complete replicas first.
     """
     vm = node_ctx.state.vm(current_name(node_ctx.state, desired))
-    if vm is None or not (vm.spec.protect.copies and vm.has_copy) or desired.spec.protect.copies:
+    if vm is None or not (vm.spec.protect.copies and vm.has_copy):
         return
-    if "protect" in desired.given and desired.state is not DesiredState.ABSENT:
+    is_turned_off = "protect" in desired.given and not desired.spec.protect.copies
+    replicated = {disk.volume for disk in vm.spec.disks if disk.is_replicated}
+    excludes_volume = "disks" in desired.given and any(
+        disk.volume in replicated and not disk.is_replicated for disk in desired.spec.disks
+    )
+    if (is_turned_off or excludes_volume) and desired.state is not DesiredState.ABSENT:
         await _check_deletion(node_ctx, vm, lambda point: point.kind is PointKind.REPLICA)
 
 

@@ -15,7 +15,7 @@ from blixard.model.requests.offsite import SetOffsiteCopyRequest
 from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
 from blixard.model.schedule import Retention
 from blixard.model.sparse_json import given_fields
-from blixard.model.vm import VmSpec
+from blixard.model.vm import DiskSpec, VmSpec
 from blixard.schema.methods import Method
 from blixard.security import cedar
 from blixard.state.cluster import ClusterState
@@ -37,6 +37,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
             *("cpu_weight", "cpu_limit", "dedicated_cpus"),
         }
     ),
+    DiskSpec: frozenset({"pool", "backup", "replicate", "limit_mib_per_second", "limit_iops"}),
     SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),

@@ -14,6 +14,7 @@ from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import newest_replicas
 from blixard.state.liveness import unreachable_reason
+from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.vm.firmware_state import (
     lost_firmware,
 )
@@ -30,8 +31,9 @@ async def recreate_vm_disk(
 
     def decide(state: ClusterState) -> Decision:
         decision = replacement(state)
-        if decision.body is not None:
-            _require_possible_failover(state, node_ctx.vm(request.name))
+        vm = node_ctx.vm(request.name)
+        if decision.body is not None and not is_outside_replicas(state, vm, request.volume):
+            _require_possible_failover(state, vm)
         return decision
 
     def replacement(state: ClusterState) -> Decision:

@@ -96,7 +96,10 @@ def describe_data_loss(
     kinds = {
         "VMs": [vm.name for vm in after_failover.vms_sorted() if vm.node == node],
         "volumes": [
-            volume.name for volume in after_failover.volumes_sorted() if volume.node == node
+            volume.name
+            for volume in after_failover.volumes_sorted()
+            # A volume that is left out of the replicas fails over blank, with a new UUID.
+            if volume.node == node or volume.uuid != state.volumes[volume.name].uuid
         ],
         "deleted VMs (see 'blixard vm purge')": [
             vm.name for vm in state.retained_vms() if vm.uuid not in still_retained

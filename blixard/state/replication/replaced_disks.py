@@ -68,7 +68,14 @@ def _with_former_disks(before: ClusterState, vm: VmRecord, old: VmRecord) -> VmR
         is_root_only=bool(vm.spec.disks and vm.spec.disks == old.spec.disks and not volumes)
         or UNSET,
     )
-    origin = former_volumes.with_detached(origin, before, old, vm)
+    # A return detaches the volumes that the old disk lacks, so it must attach spared ones again.
+    new_disks = (
+        d for d in vm.spec.disks if d not in old.spec.disks or d.volume in volumes.values()
+    )
+    without_spared = replace(vm, spec=replace(vm.spec, disks=tuple(new_disks)))
+    origin = former_volumes.with_detached(
+        origin, before, old, vm if origin.is_root_only else without_spared
+    )
     former = _plan(before, old, old.node, OldDiskCause.RESTORE, volumes, origin)
     if vm.location.obsolete == old.location.pool:
         # If that pool does not respond, the former root disk stays there, and must not be deleted.

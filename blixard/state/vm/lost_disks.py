@@ -27,6 +27,7 @@ from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, access_blocker, root_disk, volume_disk
 from blixard.state.replay_levels import LOST_DISKS_LEVEL
+from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, firmware_state, generation_id, permits, rollbacks
 from blixard.state.vm.disk_damage import describe_damage, known_damage
@@ -205,7 +206,8 @@ def _adopted_location(
 def _without_loss(state: ClusterState, vm: VmRecord, volume: str) -> VmRecord:
     """Return the VM as it waits to be defined with a new disk."""
     new = _awaiting_definition(state, generation_id.renewed(state, vm))
-    _require_no_replica(vm, "disk")
+    if not is_outside_replicas(state, vm, volume):
+        _require_no_replica(vm, "disk")
     remaining = tuple(damage for damage in vm.disk_damage or () if damage.volume != volume)
     new = rollbacks.without_disks(new, [] if volume else [vm.uuid], [volume])
     return replace(new, disk_damage=remaining or UNSET)

@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
+from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.live_changes import LiveChange
 from blixard.model.replicated.records import VmRecord
@@ -163,12 +164,26 @@ def attach_volumes(
         if disk.size_mib < volume.size_mib:
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
-            state = _put(state, _with_size(volume, disk.size_mib))
+            state = _put(state, volume := _with_size(volume, disk.size_mib))
+        if disk.pool:
+            state = _with_requested_pool(state, volume, stored_pool_name(disk.pool))
+    if any(disk.pool for disk in new.spec.disks):  # Only the volume's record keeps the pool.
+        disks = tuple(replace(disk, pool=UNSET) for disk in new.spec.disks)
+        new = replace(new, spec=replace(new.spec, disks=disks))
     # A volume may have left its marker behind on another node while the volume was detached.
     attached = {disk.volume for disk in old.spec.disks} if old else set()
     added = {disk.volume for disk in new.spec.disks} - attached
     new = rollbacks.without_disks(new, {state.volumes[name].uuid for name in added}, ())
     return state, _with_detaching(old, without_reattached(new))
+
+
+def _with_requested_pool(state: ClusterState, volume: VolumeRecord, pool: str) -> ClusterState:
+    """Request the pool of an attached volume. The VM's node then moves the file."""
+    if pool == (volume.pool or ""):
+        return state
+    location = after_new_request(volume.file_location, state.level)
+    new = replace(volume, pool=pool or UNSET, file_location=location, revision=volume.revision + 1)
+    return with_requests(_put(state, new), volume.uuid, volume_differences(volume, new))
 
 
 def is_reachable_from(state: ClusterState, volume: VolumeRecord, node: str) -> bool:

@@ -56,21 +56,28 @@ function nicArgument({ network, mac, address, forwards, static_addresses, gatewa
 }
 
 /** @param {any} disk */
-function diskArgument({ volume, size_mib, bus, read_only }) {
-  return [volume, size_mib && `size=${size(size_mib)}`, bus && `bus=${bus}`, read_only && "read-only"]
-    .filter(Boolean)
-    .join(",");
+function diskOptions({ volume, size_mib, bus, read_only, pool, backup, replicate, limit_mib_per_second, limit_iops }) {
+  return {
+    ...nonEmpty({ volume, size: size(size_mib), bus, read_only, pool }),
+    ...(backup === false && { backup }),
+    ...(replicate === false && { replicate }),
+    ...nonEmpty({ rate_limit: size(limit_mib_per_second), iops_limit: limit_iops }),
+  };
+}
+
+/** @param {any} disk */
+function diskArgument(disk) {
+  const words = Object.entries(diskOptions(disk))
+    .filter(([name]) => name !== "volume")
+    .map(([name, value]) => (name === "read_only" ? "read-only" : `${flagOf(name)}=${value}`));
+  return [disk.volume, ...words].join(",");
 }
 
 /** @type {Record<string, (value: any) => Part>} */
 const COMPOUND_FIELDS = {
   labels: (labels = {}) => ({ options: { labels }, flags: { label: pairs(labels), "no-labels": isEmpty(labels) } }),
   disks: (/** @type {any[]} */ disks = []) => ({
-    options: {
-      disks: disks.map(({ volume, size_mib, bus, read_only }) =>
-        nonEmpty({ volume, size: size(size_mib), bus, read_only }),
-      ),
-    },
+    options: { disks: disks.map(diskOptions) },
     flags: { volume: disks.map(diskArgument), "no-volumes": isEmpty(disks) },
   }),
   nics: (/** @type {any[]} */ nics = []) => ({

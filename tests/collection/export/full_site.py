@@ -55,7 +55,10 @@ WEB = {
     "user_data": USER_DATA,
     "network_config": "version: 2\nethernets: {}\n",
     "dns_servers": ["192.0.2.53"],
-    "disks": [{"volume": "static", "size": 2, "read_only": True, "bus": "scsi"}],
+    "disks": [
+        {"volume": "static", "size": 2, "read_only": True, "bus": "scsi"}
+        | {"backup": False, "replicate": False, "rate_limit": 20, "iops_limit": 300}
+    ],
     "autostart": "always",
     "autostart_order": 3,
     "autostart_delay": 30,

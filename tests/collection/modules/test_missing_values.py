@@ -66,6 +66,7 @@ HARMLESS = {
     "allow_duplicate_addresses isolation allow_host_loopback dedicated_cpus "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
+    "disks.pool disks.backup disks.replicate "
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 cloud_init_seed "
     "placement.prefer_apart placement.prefer_together protect.every "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "

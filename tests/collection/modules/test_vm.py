@@ -125,6 +125,21 @@ def test_quiescing_is_set_separately_for_replicas_and_backups(task: Task) -> Non
     assert task("vm", name="a", quiesce_replicas="never")["changed"]
 
 
+def test_options_of_a_disk_are_set_and_reset(task: Task) -> None:
+    plain = {"volume": "a-tmp", "size": 1}
+    disk = plain | {"backup": False, "replicate": False, "rate_limit": "1GiB", "iops_limit": 50}
+    task("vm", name="a", disks=[plain | {"pool": "default", "backup": True}], **SMALL)
+    assert "backup: false" in task("vm", check=True, name="a", disks=[disk])["diff"]["after"]
+    (stored,) = task("vm", name="a", disks=[disk])["vm"]["spec"]["disks"]
+    fields = ("backup", "replicate", "limit_mib_per_second", "limit_iops")
+    assert [stored[field] for field in fields] == [False, False, 1024, 50]
+    for same in (disk | {"pool": "default"}, stored):
+        assert not task("vms", vms=[{"name": "a", "disks": [same]}])["changed"]
+    refused = task("vm", fails=True, name="a", disks=[plain | {"iops_limit": 10**8}])
+    assert refused["msg"].startswith("disks[0].iops_limit: ")
+    assert not task("vm", name="a", disks=[plain])["vm"]["spec"]["disks"][0].keys() & fields
+
+
 def test_io_limits_are_set_kept_and_removed(task: Task) -> None:
     def limits(result: dict[str, Any]) -> list[int]:
         return [result["vm"]["spec"][name] for name in io_limits.FIELDS]

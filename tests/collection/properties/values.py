@@ -58,7 +58,11 @@ SAMPLES: Mapping[str, Sequence[Any]] = {
         [{"network": "lan"}],
         [{"network": "nat"}],
     ],
-    "disks": [[{"volume": "data"}], [{"volume": "docs", "size": "1", "read_only": True}]],
+    "disks": [
+        [{"volume": "data"}],
+        [{"volume": "docs", "size": "1", "read_only": True}],
+        [{"volume": "tmp", "size": "1", "backup": False, "replicate": False, "iops_limit": 10}],
+    ],
     "apart": [["a"], ["b"]],
     "together": [["c"]],
     "prefer_apart": [["d"], ["e"]],

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain, DomainState, Nic
 from blixard.hypervisor.contract.io_limits import IoLimits
+from blixard.model.disk_limits import DiskBudget
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
 from tests.hypervisor.checkpoint_reader import CheckpointMirror, write_as_guest
@@ -20,6 +21,7 @@ from tests.hypervisor.io_limits import (
     MIB,
     NO_TRAFFIC_CONTROL,
     change,
+    disk_groups,
     disk_limits,
     network_limits,
     start_or_skip,
@@ -90,6 +92,34 @@ async def test_disk_limits_are_set_changed_and_removed_without_a_restart(host: H
     assert before is not None and after is not None
     assert (after.pid, after.state) == (before.pid, DomainState.PAUSED)
     assert (after.running_revision, after.changed) == (domain.revision, ())
+
+
+@ALSO_ON_LIBVIRT_BY_DEFAULT
+async def test_volume_gets_and_loses_its_own_limits_without_a_restart(host: Host):
+    def with_own(limits: IoLimits, **budgets: tuple[int, int]) -> IoLimits:
+        return replace(limits, volumes=tuple((n, DiskBudget(*b)) for n, b in budgets.items()))
+
+    disks = (await volume(host), await volume(host, "log"))
+    domain = await running(host, disks=disks, io_limits=with_own(NO_LIMITS, data=(5, 0)))
+    before = await host.backend.observe(domain.uuid)
+    assert await disk_groups(host, domain) == [(0, 0, 2), (5, 0, 1)]
+    for limits, groups in (
+        (DISK_LIMITS, [(50, 900, 3)]),
+        (with_own(DISK_LIMITS, data=(7, 70)), [(7, 70, 1), (50, 900, 2)]),
+        (with_own(DISK_LIMITS, data=(0, 30), log=(0, 30)), [(0, 30, 1), (0, 30, 1), (50, 900, 1)]),
+        (with_own(IoLimits(disk_iops=80), log=(9, 0)), [(0, 80, 2), (9, 0, 1)]),
+        (with_own(NO_LIMITS, data=(0, 40)), [(0, 0, 2), (0, 40, 1)]),
+        (NO_LIMITS, [(0, 0, 3)]),
+    ):
+        domain = await change(host, domain, limits)
+        assert await disk_groups(host, domain) == groups
+
+    disks = (*domain.disks, await volume(host, "more"))
+    domain = await change(host, domain, with_own(DISK_LIMITS, more=(1, 10)), disks=disks)
+    assert await disk_groups(host, domain) == [(1, 10, 1), (50, 900, 3)]
+    after = await host.backend.observe(domain.uuid)
+    assert before is not None and after is not None
+    assert (after.pid, after.running_revision, after.changed) == (before.pid, domain.revision, ())
 
 
 @pytest.mark.parametrize("bus", list(DiskBus))

@@ -91,6 +91,8 @@ def fail_over(s: Scenario) -> None:
     after = failover.record_after_failover(s.state, s.vm, replica, Power.STOPPED)
     require_no("" if after.snapshots == s.vm.snapshots else "the VM loses its snapshots")
     require_no("" if after.location.pool == s.vm.location.pool else "the VM loses its pool")
+    volumes = failover.transfer_to_replica(s.state, s.vm, replica, Power.STOPPED).volumes
+    require_no("" if all(v.made for v in volumes.values()) else "the VM gets a blank volume")
 
 
 def stream(s: Scenario) -> None:
@@ -100,8 +102,13 @@ def stream(s: Scenario) -> None:
 
 
 def clone(s: Scenario) -> None:
-    spec, given = VmSpec(name="copy"), frozenset[str]()
+    spec = VmSpec(name="copy", disks=s.clone_disks)
+    given = frozenset({"disks"} if s.clone_disks else ())
     plan_vm(s.state, DesiredVm(spec=spec, given=given, state=DesiredState.STOPPED, clone_of=NAME))
+
+
+def request_pool_for_copy(s: Scenario) -> None:
+    s.clone_disks = (DiskSpec(volume="data-copy", pool="local"),)
 
 
 def clone_by_reflink(s: Scenario) -> None:
@@ -156,6 +163,10 @@ FEATURES: dict[str, Callable[[Scenario], object]] = {
     "image streaming": stream,
     "a live restore or import": Scenario.begin_live_copy,
     "cloning": clone,
+    "a `pool` for a copied volume": request_pool_for_copy,
+    "a volume with `replicate: false`": lambda s: s.update(
+        disks=(DiskSpec(volume="data", replicate=False),)
+    ),
     "cloning by reflink": clone_by_reflink,
     "restore in place": lambda s: require_no(restores.replace_blocker(s.state, s.vm)),
     "restore over the VM of a dead host": restore_over_dead_host,

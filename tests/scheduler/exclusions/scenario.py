@@ -54,6 +54,7 @@ class Scenario:
     def __init__(self, root: Path) -> None:
         self._log = Hosts(root).log
         self.given: set[str] = set()  # The fields that any request has set.
+        self.clone_disks: tuple[DiskSpec, ...] = ()  # What a request for a clone lists.
         self._nic: dict[str, Any] = {"network": "nat"}
         nodes, pools = self.state.nodes, self.state.pools
         for name, node in self.state.nodes.items():

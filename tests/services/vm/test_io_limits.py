@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model import io_limits
 from blixard.model import requests as r
-from blixard.model.errors import Code
-from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
+from blixard.model.disk_limits import DiskBudget
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import back_up, expect_error, init, restore
 
@@ -56,6 +57,19 @@ async def test_limits_are_set_and_removed_without_a_reboot(
     assert await enforced(node) == replace(LIMITS, disk_iops=0)
     assert not (reply.reboot_required or removal.reboot_required or node.vm("web1").reboot_required)
     assert node.calls["start"] == 1
+
+
+async def test_limit_of_a_volume_is_a_part_of_the_limit_of_its_vm(node: InProcessNode) -> None:
+    log = DiskSpec(volume="log", size_mib=1)
+    await start(node, disks=(log,), disk_limit_iops=500)
+    reply = await node.apply(disks=(replace(log, limit_iops=200),))
+    assert await enforced(node) == IoLimits(disk_iops=300, volumes=(("log", DiskBudget(0, 200)),))
+    assert (reply.reboot_required, node.calls["start"]) == (False, 1)
+    for change in ({"disks": (replace(log, limit_iops=500),)}, {"disk_limit_iops": 200}):
+        with pytest.raises(BlixardError, match="leaves nothing for its other disks"):
+            await node.apply(**change)
+    await node.apply(disks=(log,))
+    assert await enforced(node) == IoLimits(disk_iops=500)
 
 
 @pytest.mark.parametrize("has_memory", [True, False])

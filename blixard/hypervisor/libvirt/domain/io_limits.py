@@ -27,7 +27,7 @@ def update_disk_limits(running: Any, limits: IoLimits) -> None:
     """Apply the disk limits to the root disk and the attached volumes."""
     for disk in limits_xml.limited_disks(from_xml(running.XMLDesc())):
         if not limits_xml.has_disk_limits(disk, limits):
-            running.setBlockIoTune(target(disk), limits_xml.disk_parameters(limits), _LIVE)
+            running.setBlockIoTune(target(disk), limits_xml.disk_parameters(disk, limits), _LIVE)
 
 
 def update_network_limit(running: Any, limits: IoLimits) -> None:

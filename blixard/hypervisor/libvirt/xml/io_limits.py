@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.io_limits import IoLimits
-from blixard.hypervisor.libvirt.xml.disks import is_volume, target
+from blixard.hypervisor.libvirt.xml.disks import is_volume, target, volume_name
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces
 from blixard.hypervisor.libvirt.xml.root_disk import ROOT_DISK
 from blixard.model.volume import MIB
@@ -36,8 +36,8 @@ def add_io_limits(root: Element, limits: IoLimits) -> None:
 
 
 def add_disk_limits(disk: Element, limits: IoLimits) -> None:
-    """Put a disk into the guest's throttle group, if the guest has a disk limit."""
-    if values := _iotune(limits):
+    """Put a disk into its throttle group, if the disk has a limit."""
+    if values := _iotune(disk, limits):
         iotune = SubElement(disk, "iotune")
         for name, value in values.items():
             SubElement(iotune, name).text = value
@@ -61,7 +61,7 @@ def limited_nics(root: Element) -> dict[str, Element]:
 
 def has_disk_limits(disk: Element, limits: IoLimits) -> bool:
     """Return whether a disk has exactly the given limits."""
-    return {value.tag: value.text for value in disk.iterfind("iotune/*")} == _iotune(limits)
+    return {value.tag: value.text for value in disk.iterfind("iotune/*")} == _iotune(disk, limits)
 
 
 def has_network_limit(nic: Element, limits: IoLimits) -> bool:
@@ -71,13 +71,13 @@ def has_network_limit(nic: Element, limits: IoLimits) -> bool:
     return current == (dict.fromkeys(_DIRECTIONS, str(average)) if average else {})
 
 
-def disk_parameters(limits: IoLimits) -> dict[str, int | str]:
+def disk_parameters(disk: Element, limits: IoLimits) -> dict[str, int | str]:
     """Return the parameters of virDomainSetBlockIoTune. Zeros remove a disk from its group."""
-    rates: dict[str, int | str] = {
-        "total_bytes_sec": limits.disk_mib_per_second * MIB,
-        "total_iops_sec": limits.disk_iops,
-    }
-    return rates | {"group_name": THROTTLE_GROUP} if any(rates.values()) else rates
+    group, (mib_per_second, iops) = THROTTLE_GROUP, (limits.disk_mib_per_second, limits.disk_iops)
+    if is_volume(disk) and (own := dict(limits.volumes).get(volume_name(disk))):
+        group, (mib_per_second, iops) = f"{THROTTLE_GROUP}-{volume_name(disk)}", own
+    rates: dict[str, int | str] = {"total_bytes_sec": mib_per_second * MIB, "total_iops_sec": iops}
+    return rates | {"group_name": group} if any(rates.values()) else rates
 
 
 def network_parameters(limits: IoLimits) -> dict[str, int]:
@@ -85,8 +85,8 @@ def network_parameters(limits: IoLimits) -> dict[str, int]:
     return {f"{direction}.average": _average(limits) for direction in _DIRECTIONS}
 
 
-def _iotune(limits: IoLimits) -> dict[str, str]:
-    return {name: str(value) for name, value in disk_parameters(limits).items() if value}
+def _iotune(disk: Element, limits: IoLimits) -> dict[str, str]:
+    return {name: str(value) for name, value in disk_parameters(disk, limits).items() if value}
 
 
 def _average(limits: IoLimits) -> int:

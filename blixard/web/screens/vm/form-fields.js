@@ -16,6 +16,7 @@ import {
 import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { parseSize } from "../../lib/parse.js";
+import { DiskOptions } from "./disk-options.js";
 import { formatForwards, parseForwards, parseList } from "./form-request.js";
 
 /**
@@ -217,6 +218,7 @@ export function VolumeRows({ disks, volumes, onChange }) {
         onChange=${(/** @type {boolean} */ read_only) => change({ ...disk, read_only })}
       />
     </div>
+    <${DiskOptions} disk=${disk} name="spec.disks[${index}]" onChange=${change} />
   `;
   return html`<${Rows} noun="volume" items=${disks} blank=${{ volume: "" }} onChange=${onChange}>${fields}<//>`;
 }

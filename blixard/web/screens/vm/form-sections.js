@@ -189,7 +189,7 @@ export function NetworkSection(props) {
 /** @param {SectionProps} props */
 export function IoLimitsSection(props) {
   return html`
-    <${Card} title="I/O limits" subtitle="All disks share the disk limits. The network limit applies to each interface, and is not available on “user”.">
+    <${Card} title="I/O limits" subtitle="The disk limits apply to all disks together. The network limit applies to each interface, and is not available on “user”.">
       <div class="stack">${plainRows(props, "io_limits")}</div>
     <//>
   `;

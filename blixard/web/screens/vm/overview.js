@@ -7,6 +7,7 @@ import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
 import { backupFacts } from "../backups/coverage.js";
 import { describeBootOrder } from "./boot-fields.js";
+import { describeDiskOptions } from "./disk-options.js";
 import { LiveCopyProgress } from "./live-copy.js";
 import { StreamingProgress } from "./streaming.js";
 
@@ -127,10 +128,10 @@ function Hardware({ vm: { spec, status, image } }) {
   const { vcpus = 0, max_vcpus = 0, memory_mib = 0, max_memory_mib = 0, disk_mib = 0, disks = [], nics = [] } = spec;
   const choice = (/** @type {keyof typeof spec} */ field) => describeSetting(field, spec[field] ?? "");
   const features = [spec.secure_boot && "secure boot", spec.tpm && "TPM 2.0", spec.hyperv && "Hyper-V features"];
-  const volumes = disks.map(
-    ({ volume, size_mib, bus, read_only }) =>
-      html`${volume} <span class="muted">${[size_mib && mib(size_mib), bus && describeSetting("disk_bus", bus), read_only && "read-only"].filter(Boolean).join(", ")}</span>`,
-  );
+  const volumes = disks.map(({ volume, size_mib, bus, read_only, ...options }) => {
+    const hardware = [size_mib && mib(size_mib), bus && describeSetting("disk_bus", bus), read_only && "read-only"];
+    return html`${volume} <span class="muted">${[...hardware, ...describeDiskOptions(options)].filter(Boolean).join(", ")}</span>`;
+  });
   const hostDevices = (status.devices ?? []).map(
     ({ device_class, node, devices }) =>
       `${device_class}: ${devices.map(({ address }) => address).join(", ")} on ${node}`,

@@ -17,6 +17,8 @@ _OPTIONS = {
     "deadline_seconds": "deadline",
     "console_text": "wait_for_console",
     "every_seconds": "every",
+    "limit_iops": "iops_limit",
+    "limit_mib_per_second": "rate_limit",
     "live_migration": "live",
     "mib_per_second": "limit",
     "on_node": "node",

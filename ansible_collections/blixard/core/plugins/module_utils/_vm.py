@@ -408,8 +408,15 @@ def _disk(at, disk):
         "size_mib": 0 if size is None else mib("disks[{0}].size".format(at), size),
         "read_only": disk["read_only"],
     }
-    if disk.get("bus"):
-        spec["bus"] = disk["bus"]
+    # A cluster with an unfinished upgrade refuses the newer fields, even with their defaults.
+    spec.update({option: disk[option] for option in ("bus", "pool") if disk.get(option)})
+    spec.update({option: False for option in ("backup", "replicate") if disk.get(option) is False})
+    rate = disk.get("rate_limit")
+    limits = {
+        "limit_mib_per_second": rate and mib_per_second("disks[{0}].rate_limit".format(at), rate),
+        "limit_iops": disk.get("iops_limit"),
+    }
+    spec.update({field: limit for field, limit in limits.items() if limit})
     return spec
 
 

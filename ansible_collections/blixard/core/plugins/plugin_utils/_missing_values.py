@@ -57,6 +57,7 @@ _VM = {
     **_warn("a VM without replicas gets only one", "protect.copies"),
     **_refuse("the labels that the task does not list are removed", "purge_labels"),
     **_warn("the guest may write to the volume", "disks.read_only"),
+    **_warn("the volume has no limit of its own", "disks.rate_limit", "disks.iops_limit"),
     **_warn("a new VM can be deleted", "deletion_protection"),
 }
 _RULE = {

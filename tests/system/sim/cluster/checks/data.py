@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState
+from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState
 from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.fake.domains import NO_SPACE_REASON
 from blixard.hypervisor.fake.store import DomainRecord
@@ -24,7 +25,7 @@ from tests.support.simulation.hypervisor import Hypervisor
 from tests.support.simulation.loop import OUTSIDE, current_process
 from tests.system.sim.cluster.checks.base import Check
 from tests.system.sim.cluster.checks.losses import AcceptedLosses, Backup, disk_keys
-from tests.system.sim.cluster.checks.versions import USED_BYTES, Versions, stamp_of
+from tests.system.sim.cluster.checks.versions import BLANK, USED_BYTES, Versions, stamp_of
 
 if TYPE_CHECKING:
     from tests.system.sim.cluster.world import World
@@ -38,6 +39,7 @@ class DataCheck(Check):
         self.versions = Versions(world.loop.time)
         self.losses = AcceptedLosses(self.versions, world.loop.time)
         self._backed_up: dict[tuple[str, str], list[int]] = {}
+        self._volume_names: dict[tuple[str, str], list[str]] = {}
         self._verified: dict[Path, tuple[tuple[int, int, int], int]] = {}
         self._failed_clones: set[str] = set()
         world.storage.on_store_rename = self._on_store_rename
@@ -144,6 +146,7 @@ class DataCheck(Check):
                     if "backup-" in name:
                         source = current_process().host, record.domain.uuid
                         self._backed_up[source] = self._verify_backup(record)
+                        self._volume_names[source] = [disk.name for disk in _current(record).disks]
 
         patch.setattr(Hypervisor, "_save_silently", save_and_observe)
 
@@ -173,17 +176,27 @@ class DataCheck(Check):
     def _on_store_rename(self, target: Path) -> None:
         if target.parent.name == "backups":
             name, uuid, backup_id = target.name.split(".")
-            versions = self._backed_up[current_process().host, uuid]
+            source = current_process().host, uuid
+            root, *volumes = self._backed_up[source]
+            # A node can lag behind a change of the option, so its manifest tells which it has seen.
+            saved = json.loads(target.read_bytes().splitlines()[1])["backup"]["volumes"]
+            left_out = self.losses.left_out_of_backups.difference(saved)
+            pairs = zip(self._volume_names[source], volumes, strict=True)
+            versions = [root, *(BLANK if volume in left_out else found for volume, found in pairs)]
             self.losses.backups[backup_id] = Backup(backup_id, name, uuid, target, versions)
             self.world.store_damage.add_backup(backup_id, target)
 
 
 def disks_of(record: DomainRecord) -> Iterator[tuple[str, Path]]:
     """Yield the key of each disk of a domain, and the file to which the guest writes."""
-    domain = (record.state in ACTIVE_STATES and record.booted) or record.domain
+    domain = _current(record)
     yield domain.uuid, live_disks.guest_path(domain.overlay.path)
     for disk in domain.disks:
         yield Path(disk.path).stem, live_disks.guest_path(disk.path)
+
+
+def _current(record: DomainRecord) -> Domain:
+    return (record.state in ACTIVE_STATES and record.booted) or record.domain
 
 
 def _fingerprint(path: Path) -> tuple[int, int, int]:

@@ -27,7 +27,7 @@ Saved = Mapping[str, Iterable[int]]
 
 
 class Backup(NamedTuple):
-    """A backup, with the version of each disk that its node has read."""
+    """A backup, with the version of each disk that its node has read. An omitted disk is BLANK."""
 
     id: str
     name: str
@@ -44,6 +44,8 @@ class AcceptedLosses:
         self.backups: dict[str, Backup] = {}
         self.checkpoint_times: dict[str, float] = {}
         self.destroyed: set[str] = set()
+        self.left_out_of_backups: set[str] = set()
+        """The names of the volumes that any request has left out of backups."""
         self.restored_from: dict[str, str] = {}
         """The backup of each VM's latest restore."""
         self.restored_versions: dict[str, int] = {}
@@ -84,6 +86,7 @@ class AcceptedLosses:
             if not self._versions.allowed(volume.uuid):
                 self._versions.allow(volume.uuid, self._first_versions(command, after, volume.name))
         for vm in after.vms.values() if after.vms is not before.vms else ():
+            self.left_out_of_backups.update(d.volume for d in vm.spec.disks if not d.is_backed_up)
             if (earlier := before.vms.get(vm.uuid)) is None:
                 self._requested_at[vm.uuid] = self._now()
                 self._versions.allow(vm.uuid, self._versions.allowed(vm.uuid) or {IMAGE})
@@ -125,7 +128,7 @@ class AcceptedLosses:
                 self._revert(after, after.vms[body.uuid], self._saved[body.uuid, body.snapshot])
             case RecoverVm() if not before.vms[body.uuid].location.is_shared:
                 vm = before.vms[body.uuid]
-                self._fail_over(before, vm, body.node, is_automatic=bool(body.expired_renewal))
+                self._fail_over(before, after, vm, is_automatic=bool(body.expired_renewal))
             case RebuildVm():
                 self._versions.allow(body.uuid, {IMAGE})
             case ReturnToOldDisk() if before.old_disks[body.old_disk].is_root_only:
@@ -197,19 +200,24 @@ class AcceptedLosses:
             if moved.returning_to:
                 self._replace(after, vm.uuid, self._saved[moved.returning_to])
             else:
-                self._fail_over(before, vm, moved.node, is_automatic=False)
+                self._fail_over(before, after, vm, is_automatic=False)
 
     def _fail_over(
-        self, state: ClusterState, vm: VmRecord, node: str, *, is_automatic: bool
+        self, state: ClusterState, after: ClusterState, vm: VmRecord, *, is_automatic: bool
     ) -> None:
         """A failover loses the writes since the replica's checkpoint, and HA limits that loss."""
-        if (replica := vm.standby_on(node)) is None or vm.deleting:
+        if (replica := vm.standby_on(after.vms[vm.uuid].node)) is None or vm.deleting:
             return
         oldest = self.checkpoint_times[replica.checkpoint]
         if is_automatic:
             limit = vm.spec.allowed_loss_seconds + LEASE_SECONDS
             oldest = max(oldest, self._written_at.get(vm.uuid, 0) - limit)
-        self._replace(state, vm.uuid, self._since(state, vm, oldest))
+        saved = dict(self._since(state, vm, oldest))
+        self._replace(state, vm.uuid, saved)
+        for name in (disk.volume for disk in vm.spec.disks if not disk.is_replicated):
+            is_in_replica = state.volumes[name].uuid in replica.volumes
+            saved[name] = {BLANK, *(saved[name] if is_in_replica else ())}
+        self._replace(after, vm.uuid, saved)
 
     def _since(self, state: ClusterState, vm: VmRecord, time: float) -> Saved:
         return {name: self._versions.since(key, time) for name, key in disk_keys(state, vm).items()}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.standby import Protect
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec
@@ -105,6 +107,23 @@ def change_devices(actor: Actor) -> None:
 @step(1, "UpdateVm")
 def change_cpu_share(actor: Actor) -> None:
     _update(actor, cpu_weight=actor.pick((0, 50, 400)), cpu_limit=actor.pick((0.0, 0.5)))
+
+
+@step(3, "UpdateVm")
+def change_disk_options(actor: Actor) -> None:
+    vm = actor.vm(lambda vm: vm.spec.disks)
+    disks = (
+        replace(
+            disk,
+            backup=actor.chance(0.4),
+            replicate=actor.chance(0.4),
+            limit_iops=actor.pick((0, 100)),
+            pool=actor.pick(POOLS) if actor.chance(0.2) else "",
+        )
+        for disk in vm.spec.disks
+    )
+    spec = VmSpec(name=vm.name, disks=tuple(disks))
+    actor.tenant(vm.owner).update_vm(spec, update_mask=["disks"])
 
 
 @step(0.7, "UpdateVm")
