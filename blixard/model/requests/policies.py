@@ -28,6 +28,7 @@ class SetPolicyRequest(Value, frozen=True):
     name: str = ""
     text: str = ""
     expect_revision: int = 0
+    create_only: bool = False
 
 
 class DeletePolicyRequest(Value, frozen=True):
@@ -35,7 +36,10 @@ class DeletePolicyRequest(Value, frozen=True):
 
 
 class PolicyReply(Value, frozen=True):
-    """`policy` is None after a deletion. `warnings` name the parts that can never match."""
+    """`policy` is None after a deletion.
+
+    `warnings` name the parts that can never match, and the administrators who are locked out.
+    """
 
     changed: bool = False
     policy: Policy | None = None
@@ -47,7 +51,7 @@ class CheckPolicyRequest(Value, frozen=True):
 
 
 class CheckPolicyReply(Value, frozen=True):
-    """`policies` is the number of policies in the text. `warnings` name parts that never match."""
+    """`policies` is the number of policies in the text. `warnings` are as in `PolicyReply`."""
 
     policies: int = 0
     warnings: tuple[str, ...] = ()
@@ -65,6 +69,7 @@ class SetTenantQuotaRequest(Value, frozen=True):
     expect_revision: int = 0
     extra_limits: ExtraAmounts | None = None
     vm_limits: VmLimits | None = None
+    create_only: bool = False
 
 
 class GetTenantQuotaRequest(Value, frozen=True):

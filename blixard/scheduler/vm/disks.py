@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from msgspec import UNSET, UnsetType
@@ -13,6 +14,7 @@ from blixard.model.pool import describe_pool, stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
+from blixard.model.syntax.sizes import format_mib
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import DeletionProtection, VolumeRecord
@@ -111,6 +113,23 @@ def _without_defaults(disk: DiskSpec, *, has_pool: bool) -> DiskSpec:
         limit_mib_per_second=disk.limit_mib_per_second or UNSET,
         limit_iops=disk.limit_iops or UNSET,
     )
+
+
+def volume_actions(state: ClusterState, media: ResolvedMedia) -> Iterator[str]:
+    """Yield the action for each volume that a VM's plan creates, grows or moves."""
+    for disk in media.spec.disks:
+        if (volume := state.volumes.get(disk.volume)) is None:
+            yield f"create volume {disk.volume}, empty, with {format_mib(disk.size_mib)}"
+        elif disk.size_mib > volume.size_mib:
+            yield growth_action(f"volume {volume.name}", volume.size_mib, disk.size_mib)
+        if disk.pool:
+            verb = "put" if volume is None else "move"
+            yield f"{verb} volume {disk.volume} into {describe_pool(stored_pool_name(disk.pool))}"
+
+
+def growth_action(disk: str, old_mib: int, new_mib: int) -> str:
+    """Return the action for a disk that grows."""
+    return f"grow {disk} from {format_mib(old_mib)} to {format_mib(new_mib)} (it cannot shrink)"
 
 
 def _new_volume(

@@ -29,6 +29,7 @@ NEW_METHODS: frozenset[str] = frozenset(
 )
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
+    r.CreateTokenRequest: frozenset({"dry_run"}),
     r.RecoverVmRequest: frozenset({"tenant"}),
     r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
     VmSpec: frozenset(
@@ -40,13 +41,21 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     DiskSpec: frozenset({"pool", "backup", "replicate", "limit_mib_per_second", "limit_iops"}),
     SetTenantQuotaRequest: frozenset({"vm_limits"}),
     Retention: frozenset({"yearly"}),
+    r.GetVmStatusRequest: frozenset({"with_ssh_keys"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
     r.AdoptUnusedDataRequest: frozenset({"spec", "update_mask", "tenant", "host_is_off"}),
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
     r.CreateVmRequest: frozenset({"allow_unprotected"}),
     r.UpdateVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
-    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
-    SetOffsiteCopyRequest: frozenset({"allow_unencrypted"}),
+    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only", "create_only"}),
+    SetOffsiteCopyRequest: frozenset({"allow_unencrypted", "create_only"}),
+    r.ApplyVolumeRequest: frozenset({"create_only", "expect_revision"}),
+    r.SetBackupScheduleRequest: frozenset({"create_only"}),
+    r.SetNotificationTargetRequest: frozenset({"create_only", "expect_revision"}),
+    r.SetPlacementRulesRequest: frozenset({"expect_revision"}),
+    r.SetVmRetentionRequest: frozenset({"expect_revision"}),
+    SetPolicyRequest: frozenset({"create_only"}),
+    SetTenantQuotaRequest: frozenset({"create_only"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 

@@ -13,7 +13,7 @@ from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec
 from blixard.model.syntax.subnet import host_mac
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
-from blixard.state.outcome import Refused
+from blixard.state.outcome import Refused, describe_users
 
 RuleResult = tuple[ClusterState, str]
 _FIRST_BYTES = tuple(f"{first:02x}" for first in range(0, 256, 2))
@@ -45,11 +45,10 @@ def drop(state: ClusterState, command: c.Command, body: DropSecurityGroup) -> Ru
     if old is None or old.tenant != body.tenant:
         raise Refused(Code.NOT_FOUND, f"there is no security group {body.name}", field="name")
     if members := [vm.name for vm in state.vms.values() if body.name in vm.spec.security_groups]:
-        more = f" and {len(members) - 1} more" if len(members) > 1 else ""
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"security group {body.name} is in use by VM {min(members)}{more}: remove the group "
-            "from its VMs first",
+            f"security group {body.name} is in use by {describe_users(members, command.level)}: "
+            "remove the group from its VMs first",
             field="name",
         )
     return replace(state, security_groups=state.security_groups.remove(body.name)), body.name

@@ -57,6 +57,13 @@ def node_capacity(state: ClusterState, node: str) -> NodeLoad:
     )
 
 
+def unreserved_memory_mib(state: ClusterState, node: str) -> int:
+    """Return the memory that a node has for a further guest, beside its reserve for failovers."""
+    load = node_capacity(state, node)
+    reserve_mib = reservation.reserved(state, node).memory_mib if state.leases else 0
+    return max(load.most_memory_mib - load.memory_mib - reserve_mib, 0)
+
+
 def capacity_blocker(
     state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None
 ) -> str:
@@ -415,6 +422,8 @@ def _ceil_mib(size_bytes: int) -> int:
 
 def set_rules(state: ClusterState, command: c.Command, body: c.SetPlacementRules) -> RuleResult:
     """Replace the cluster's placement rules."""
+    if body.before is not UNSET and body.before != state.placement_rules:
+        raise Refused(Code.CONFLICT, "the placement rules were changed concurrently")
     if body.balancing_author is not UNSET:
         state = replace(state, balancing=replace(state.balancing, author=body.balancing_author))
     return replace(state, placement_rules=body.rules), "placement"

@@ -1,6 +1,7 @@
 export { Button, IconButton } from "./buttons.js";
 export { BulkChangeDialog } from "./change/bulk-change-dialog.js";
 export { ChangeDialog } from "./change/change-dialog.js";
+export { ConfirmButton, obstacleOf, useInvalidField } from "./change/confirm-button.js";
 export { dataPathFact, Plan, PlanList, STEP_NAMES } from "./change/plan.js";
 export { ChangePlan, ChangePreview, ChangeSection, Equivalents } from "./change/preview.js";
 export { useChange } from "./change/use-change.js";
@@ -24,7 +25,7 @@ export {
 export { Icon } from "./icons.js";
 export { Card, Facts, None, Page, Stat, Tabs } from "./layout.js";
 export { Menu } from "./menu.js";
-export { Badge, HostLink, Labels, Meter, Progress, State, Time, toneOf, VmLink } from "./status.js";
+export { Badge, HostLink, Labels, Meter, Progress, State, Time, toneOf, VmCount, VmLink } from "./status.js";
 export { Table } from "./table.js";
 export { toast } from "./toast.js";
 export { UserText } from "./user-text.js";

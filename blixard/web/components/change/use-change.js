@@ -1,10 +1,11 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { asApiError } from "../../api/errors.js";
+import { asApiError, isAbort } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
 import { newRequestId } from "../../api/request-id.js";
-import { Edit, senderFor } from "../../api/revisions.js";
+import { Edit, EditConflict, senderFor } from "../../api/revisions.js";
 import { token } from "../../api/token.js";
 import { href } from "../../app/router.js";
+import { holdTab } from "../../lib/leave-guard.js";
 import { useObservable } from "../../lib/observable.js";
 import { sleep } from "../../lib/timing.js";
 import { errorText } from "../feedback.js";
@@ -12,7 +13,7 @@ import { toast } from "../toast.js";
 import { awaitVmUpdate } from "./vm-update.js";
 
 /** @import { ApiError } from "../../api/errors.js" */
-/** @import { EditConflict, Revision } from "../../api/revisions.js" */
+/** @import { Revision } from "../../api/revisions.js" */
 
 /** @typedef {{method: Method, request: object, context?: Record<string, unknown>}} ApiCall */
 /** @typedef {{value?: number, max?: number, text?: string}} ProgressReport */
@@ -31,12 +32,15 @@ import { awaitVmUpdate } from "./vm-update.js";
  * @property {Children} [summary] says what will happen. It is shown above the plan
  * @property {Record<string, unknown>} [context] facts for the Ansible task and command that the request lacks
  * @property {(tools: {signal: AbortSignal, requestId: string, report: (progress: ProgressReport) => void}) => Promise<AnyReply>} [run]
- *   makes the change, if a plain call is not enough
+ *   makes the change, if a plain call is not enough. `signal` is aborted when the form closes
+ * @property {boolean} [cancellable] aborting `run` cancels the work. Any other change continues without its form
  * @property {string | ((reply: AnyReply) => string)} [success] the text of the toast
- * @property {(reply: AnyReply) => void} [onDone]
+ * @property {(reply: AnyReply) => void} [onDone] is not called if the form has been closed
+ * @property {(reply: AnyReply) => void} [showResult] shows what the user must see, even if the form has been closed
  */
 
 export const TYPING_PAUSE_MS = 300;
+export const WORK_CONTINUES = "The change continues if you close this form.";
 
 /**
  * Returns the call that previews a change. It always has `dry_run`, so a preview can never change anything: a method
@@ -73,7 +77,8 @@ function useDryRun(preview, send) {
       .then(() => send(preview.method, preview.request, { signal }))
       .then(
         (reply) => signal.aborted || setResult({ key, reply }),
-        (error) => signal.aborted || setResult({ key, error: asApiError(error) }),
+        // During an upgrade, a dry run that is new in this version is refused, although the change itself works.
+        (error) => signal.aborted || setResult(error.field === "dry_run" ? { key } : { key, error: asApiError(error) }),
       );
     return () => controller.abort();
   }, [key]);
@@ -105,19 +110,36 @@ function warningsOf(options, reply) {
  */
 function announce(options, reply, planned) {
   const { success } = options;
-  if (!success) return;
   const operation = reply?.operation?.id;
   const warnings = warningsOf(options, reply);
   const lines = (/** @type {string[]} */ messages) => messages.map((message) => errorText({ message })).join("\n");
-  toast({
-    title: typeof success === "function" ? success(reply) : success,
-    message: lines(warnings.filter((warning) => planned.includes(warning))),
-    tone: warnings.length ? "warn" : "ok",
-    expires: true,
-    link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
-  });
-  const message = lines(warnings.filter((warning) => !planned.includes(warning)));
+  if (success)
+    toast({
+      title: typeof success === "function" ? success(reply) : success,
+      message: lines(warnings.filter((warning) => planned.includes(warning))),
+      tone: warnings.length ? "warn" : "ok",
+      expires: true,
+      link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
+    });
+  const message = lines(warnings.filter((warning) => !success || !planned.includes(warning)));
   if (message) toast({ tone: "warn", title: "Warning", message });
+}
+
+/**
+ * Scrolls to a conflict or a failure, which a long form can push out of view. Every keystroke repeats the dry run, so
+ * its conflict is revealed only once.
+ * @param {ApiError | undefined} failure
+ * @param {ApiError | undefined} dryRunError
+ */
+function useRevealedError(failure, dryRunError) {
+  const conflict = useRef("");
+  if (dryRunError instanceof EditConflict) conflict.current = dryRunError.message;
+  useEffect(() => {
+    if (!failure && !(dryRunError instanceof EditConflict)) return;
+    const find = (/** @type {string} */ selector) => document.querySelector(`form:has([data-confirm]) ${selector}`);
+    const notice = find("[aria-label=Conflict]") ?? find(".field-error") ?? find(".notice.tone-danger");
+    notice?.scrollIntoView({ block: notice.matches(".field-error") ? "center" : "start" });
+  }, [failure, conflict.current]);
 }
 
 /**
@@ -136,10 +158,17 @@ export function useChange(options) {
     /** @type {{key: string, requestId: string, error: ApiError} | null} */ (null),
   );
   const running = useRef(/** @type {AbortController | null} */ (null));
-  useEffect(() => () => running.current?.abort(), []);
+  useEffect(
+    () => () => {
+      if (running.current && !options.cancellable) toast({ tone: "info", title: "The change continues" });
+      running.current?.abort();
+    },
+    [],
+  );
 
   const warnings = warningsOf(options, dryRun.reply);
   const failed = failure?.key === key ? failure : null;
+  useRevealedError(failed?.error, dryRun.error);
   const ready = Boolean(request) && !busy && !dryRun.pending && !dryRun.error;
 
   const submit = async () => {
@@ -150,6 +179,8 @@ export function useChange(options) {
     const { signal } = running.current;
     setBusy(true);
     setFailure(null);
+    const bearer = token.value;
+    const releaseTab = holdTab();
     let reply;
     let hostError;
     try {
@@ -157,19 +188,22 @@ export function useChange(options) {
       if (method === "VmService/ApplyVm" && !run) ({ reply, hostError } = await awaitVmUpdate(request, reply));
     } catch (thrown) {
       const error = asApiError(thrown);
-      // A plain call goes on after its dialog has been closed, and its failure must not go unnoticed.
+      // The work goes on after its form has been closed, and its failure must not go unnoticed.
       if (!signal.aborted) setFailure({ key, requestId, error });
-      else if (!run) toast({ tone: "danger", title: "The change failed", message: error.message });
+      else if (!isAbort(thrown)) toast({ tone: "danger", title: "The change failed", message: error.message });
       return;
     } finally {
+      releaseTab();
       running.current = null;
       setBusy(false);
       setProgress(null);
     }
     // The form closes in both cases, because its input is saved. The form for editing the VM offers another attempt.
     if (hostError) toast({ tone: "danger", title: "The change is saved, but was not applied", message: hostError });
-    else announce(options, reply, warnings);
+    announce(hostError ? { ...options, success: undefined } : options, reply, warnings);
     if (!signal.aborted) onDone?.(reply);
+    // Another user may have signed in since the form was closed.
+    if (!signal.aborted || token.value === bearer) options.showResult?.(reply);
     reloadAll();
   };
 
