@@ -52,7 +52,7 @@ def with_spared(
 ) -> tuple[DiskSpec, ...]:
     """Return all disks of the restored VM. A spared volume keeps its position in the backup."""
     remaining, others = {disk.volume: disk for disk in spared}, iter(restored)
-    disks = [remaining.pop(disk.volume, None) or next(others) for disk in saved]
+    disks = [remaining.pop(d.volume) if d.volume in remaining else next(others) for d in saved]
     return (*disks, *remaining.values())
 
 

@@ -216,6 +216,45 @@ options:
               - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
+          pool:
+            description:
+              - Storage pool of this volume, or V(default) for the data directory. An existing volume
+                moves to this pool.
+              - If omitted, a new volume is in the pool of the root disk, and an existing volume stays
+                where it is.
+            type: str
+            version_added: 0.20.0
+          backup:
+            description:
+              - Whether backups include the data of this volume. If not, a restore in place leaves the
+                volume unchanged, and any other restore creates it blank.
+            type: bool
+            default: true
+            version_added: 0.20.0
+          replicate:
+            description:
+              - Whether replicas include the data of this volume. If not, a failover creates the volume
+                blank.
+            type: bool
+            default: true
+            version_added: 0.20.0
+          rate_limit:
+            description:
+              - Limit for the data that the guest reads and writes per second on this volume, in MiB or
+                with a unit, such as V(100MiB). It is taken out of the disk rate limit of the VM. Changes
+                take effect immediately.
+            type: str
+            aliases:
+              - limit_mib_per_second
+            version_added: 0.20.0
+          iops_limit:
+            description:
+              - Limit for the read and write operations per second on this volume. It is taken out of
+                the IOPS limit of the VM. Changes take effect immediately.
+            type: int
+            aliases:
+              - limit_iops
+            version_added: 0.20.0
       placement: &id013
         description:
           - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
