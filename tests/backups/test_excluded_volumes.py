@@ -9,6 +9,7 @@ import pytest
 from blixard.hypervisor.fake.content import DiskContent
 from blixard.model.vm_recovery import OldDiskCause
 from blixard.model.volume import MIB
+from blixard.state.nodes.removal import describe_data_loss
 from blixard.state.vm.lost_disks import lost_disks
 from tests.backups.test_replaced_disks import cluster, content, old_disk
 from tests.support.clusters.operated import OperatedCluster
@@ -167,8 +168,7 @@ async def test_failover_blanks_the_volume_and_a_return_brings_its_data_back(
     await cluster.replicate("db")
     disks = cluster.vm("db").spec.disks
     await cluster.lose("node2")
-    removal = await cluster.run("cluster remove node2 --dry-run", code=None)
-    assert "the volumes tmp" in removal
+    assert "the volumes tmp" in describe_data_loss(cluster.state, "node2")
     note = "volume tmp is left out of replicas: the VM gets it blank"
     assert note in await cluster.run("vm recover db --dry-run")
     await cluster.run("vm recover db --host-is-off")
@@ -188,8 +188,8 @@ async def test_migration_to_the_replica_node_copies_the_volume(cluster: Operated
     await cluster.add_hosts("node2")
     data = await add_db(cluster, "replicate=false")
     await cluster.replicate("db")
-    assert "volume tmp is left out" in await cluster.run("vm migrate db node2 --dry-run")
-    await cluster.run("vm migrate db node2")
+    assert "volume tmp is left out" in await cluster.run("vm migrate db --to node2 --dry-run")
+    await cluster.run("vm migrate db --to node2")
     await cluster.until(lambda: cluster.vm("db").node == "node2")
     await cluster.assert_runs_with("db", data)
 

@@ -155,7 +155,7 @@ def test_edit_changes_the_io_limits_and_the_page_shows_them(ui: Ui, cluster: Web
 
 @pytest.mark.long
 def test_edit_changes_the_options_of_a_volume(ui: Ui, cluster: WebCluster) -> None:
-    disk = DiskSpec(volume="scratch", size_mib=1)
+    disk = DiskSpec(volume="with-options", size_mib=1)
     cluster.client.create_vm(replace(SPEC, disks=(disk,)))
     page = ui.open(f"/edit-vm/{NAME}")
     fill(page, **{"spec.disks[0].limit_iops": "70"})
@@ -163,6 +163,9 @@ def test_edit_changes_the_options_of_a_volume(ui: Ui, cluster: WebCluster) -> No
     page.locator("[data-confirm]").click()
     expect(page.get_by_text("not backed up, at most 70 IOPS")).to_be_visible()
     assert cluster.client.vm(NAME).spec.disks == (replace(disk, backup=False, limit_iops=70),)
+    cluster.client.delete_vm(NAME, force=True)
+    cluster.client.wait_vm(NAME, [WaitCondition.ABSENT])
+    cluster.client.delete_volume(disk.volume)
 
 
 def test_edit_keeps_hidden_and_concurrently_changed_fields(ui: Ui, cluster: WebCluster) -> None:
