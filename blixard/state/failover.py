@@ -56,10 +56,17 @@ from blixard.state.replay_levels import (
     INTEGRITY_LEVEL,
     RELEASE_0_20_LEVEL,
 )
-from blixard.state.replication import excluded_volumes, former_volumes, old_disks, replaced_disks
+from blixard.state.replication import former_volumes, old_disks, replaced_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import addresses, detached_volumes, generation_id, logins, permits
+from blixard.state.vm import (
+    addresses,
+    detached_volumes,
+    excluded_volumes,
+    generation_id,
+    logins,
+    permits,
+)
 from blixard.state.vm.firmware_state import without_losses
 from blixard.state.vm.handover import with_old_disk_marked
 from blixard.state.vm.snapshots import with_later_volumes

@@ -39,8 +39,8 @@ from blixard.state.feature_levels import upgrade_is_finished
 from blixard.state.liveness import unreachable_since
 from blixard.state.nodes.links import is_cut
 from blixard.state.pools.replicas import replica_pool
-from blixard.state.replication.excluded_volumes import excluded_volumes
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.excluded_volumes import excluded_volumes
 from blixard.state.vm.verification import is_verifying
 
 _log = structlog.get_logger(__name__)

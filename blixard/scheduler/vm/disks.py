@@ -24,8 +24,8 @@ from blixard.scheduler.vm.volume_moves import move_blocker, node_for_new_volume
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of_record
 from blixard.state.pools.disks import access_blocker, new_location
-from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.excluded_volumes import is_outside_replicas
 from blixard.state.vm.volume_moves import pending_move
 from blixard.state.vm.volumes import is_attachable_at_once
 

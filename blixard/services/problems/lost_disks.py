@@ -15,9 +15,9 @@ from blixard.services.problems.strays import survivor_advice
 from blixard.services.problems.text import join_names
 from blixard.state.catch_up_status import seems_deleted
 from blixard.state.liveness import unreachable_since
-from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.replication.old_disk_contents import disk_pools
 from blixard.state.replication.recovery_points import recorded_points
+from blixard.state.vm.excluded_volumes import is_outside_replicas
 from blixard.state.vm.lost_disks import lost_disks
 
 

@@ -14,7 +14,7 @@ from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import newest_replicas
 from blixard.state.liveness import unreachable_reason
-from blixard.state.replication.excluded_volumes import is_outside_replicas
+from blixard.state.vm.excluded_volumes import is_outside_replicas
 from blixard.state.vm.firmware_state import (
     lost_firmware,
 )

@@ -27,10 +27,10 @@ from blixard.state.outcome import Refused
 from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, access_blocker, root_disk, volume_disk
 from blixard.state.replay_levels import LOST_DISKS_LEVEL
-from blixard.state.replication.excluded_volumes import is_outside_replicas
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, firmware_state, generation_id, permits, rollbacks
 from blixard.state.vm.disk_damage import describe_damage, known_damage
+from blixard.state.vm.excluded_volumes import is_outside_replicas
 
 _MAY_LACK_DISK = frozenset({VmState.CREATING, VmState.FAILED})
 

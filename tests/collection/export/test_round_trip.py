@@ -121,6 +121,7 @@ def all_settings(state: ClusterState) -> Iterator[tuple[str, str, object, bool]]
 def unused_settings(state: ClusterState) -> set[str]:
     found = {(name, is_set) for _, name, _, is_set in all_settings(state)}
     found |= {(f"PoolSpec.{name}", True) for name in CEPH_OPTIONS}
+    found.add(("DiskSpec.pool", True))  # The state keeps it in the volume's record.
     return {name for name, _ in found if (name, True) not in found}
 
 

@@ -66,7 +66,7 @@ HARMLESS = {
     "allow_duplicate_addresses isolation allow_host_loopback dedicated_cpus "
     "firmware graphics max_vcpus max_memory disks disks.size cdrom os disk_bus "
     "nic_model clock tpm secure_boot hyperv drivers autostart autostart_order "
-    "disks.pool disks.backup disks.replicate "
+    "disks.pool "
     "disks.bus generation_id smbios_uuid smbios_serial secure_boot_2023 cloud_init_seed "
     "placement.prefer_apart placement.prefer_together protect.every "
     "autostart_delay protect quiesce_replicas quiesce_backups ha max_loss "
@@ -86,6 +86,7 @@ HARMLESS = {
 SAFE_DEFAULTS = (
     "ignore_protection first_boot_only "
     "delete_disks space "
+    "backup replicate "
     "agent all_vms at_once balance can_miss catalog cipher_suite concurrency data_lost deadline "
     "direction discard_disks disk_only every exec_timeout fail_fast format full host_address "
     "host_is_off include "

@@ -36,7 +36,16 @@ def variants(empty: Value) -> Iterator[Value]:
         if isinstance(inner := getattr(empty, name), Value):
             yield from (replace(empty, **{name: variant}) for variant in variants(inner))
         else:
-            yield replace(empty, **{name: getattr(full, name)})
+            yield replace(empty, **{name: without_new_fields(getattr(full, name))})
+
+
+def without_new_fields(value: object) -> object:
+    """Reset the fields that the last release lacks, also in the items of a list."""
+    if isinstance(value, tuple):
+        return tuple(map(without_new_fields, value))
+    if isinstance(value, Value) and (new := NEW_FIELDS.get(type(value))):
+        return replace(value, **{name: getattr(type(value)(), name) for name in new})
+    return value
 
 
 @pytest.mark.slow
