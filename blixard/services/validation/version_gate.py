@@ -39,7 +39,7 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
         }
     ),
     DiskSpec: frozenset({"pool", "backup", "replicate", "limit_mib_per_second", "limit_iops"}),
-    SetTenantQuotaRequest: frozenset({"vm_limits"}),
+    SetTenantQuotaRequest: frozenset({"vm_limits", "create_only"}),
     Retention: frozenset({"yearly"}),
     r.GetVmStatusRequest: frozenset({"with_ssh_keys"}),
     r.GetNodeObservationsRequest: frozenset({"open_migration_port"}),
@@ -55,7 +55,6 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.SetPlacementRulesRequest: frozenset({"expect_revision"}),
     r.SetVmRetentionRequest: frozenset({"expect_revision"}),
     SetPolicyRequest: frozenset({"create_only"}),
-    SetTenantQuotaRequest: frozenset({"create_only"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 
