@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.fake import content
+from blixard.model.replicated.commands import ReportVolume
 from blixard.model.standby import ReportStandbys
 from blixard.model.vm import DiskSpec
-from blixard.model.volume import MIB
+from blixard.model.volume import MIB, VolumeReport, VolumeState
 from tests.replication.test_failover import fail_over, stop_source, wait_running, with_volume
 from tests.replication.test_replication import VOLUME, Guest, guest
 
@@ -51,7 +52,8 @@ async def test_failover_succeeds_if_only_the_record_still_has_the_volume(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await with_volume(guest)
-    outdated = guest.replica
+    outdated, report = guest.replica, VolumeReport(VolumeState.READY, size_mib=4)
+    guest.hosts.commit(ReportVolume(name=VOLUME.name, uuid=VOLUME.uuid, report=report), "n1")
     await exclude(guest)
     await stop_source(guest, monkeypatch)
     guest.hosts.commit(ReportStandbys(guest.uuid, guest.vm.permit_epoch, (outdated,)))

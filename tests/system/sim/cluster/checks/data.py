@@ -181,9 +181,10 @@ class DataCheck(Check):
             # A node can lag behind a change of the option, so its manifest tells which it has seen.
             saved = json.loads(target.read_bytes().splitlines()[1])["backup"]["volumes"]
             left_out = self.losses.left_out_of_backups.difference(saved)
-            pairs = zip(self._volume_names[source], volumes, strict=True)
+            names = self._volume_names[source]
+            pairs = zip(names, volumes, strict=True)
             versions = [root, *(BLANK if volume in left_out else found for volume, found in pairs)]
-            self.losses.backups[backup_id] = Backup(backup_id, name, uuid, target, versions)
+            self.losses.backups[backup_id] = Backup(backup_id, name, uuid, target, versions, names)
             self.world.store_damage.add_backup(backup_id, target)
 
 

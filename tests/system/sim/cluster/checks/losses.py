@@ -34,6 +34,7 @@ class Backup(NamedTuple):
     uuid: str
     manifest: Path
     versions: list[int]
+    volumes: list[str]
 
 
 class AcceptedLosses:
@@ -152,7 +153,12 @@ class AcceptedLosses:
             self._saved[pending.former.id] = self._since(before, before.vms[vm.uuid], self._now())
 
     def _restore(self, body: c.ImportVm) -> None:
-        root, *volumes = self.backups[body.vm.restoring.backup].versions
+        backup = self.backups[body.vm.restoring.backup]
+        root, *volumes = backup.versions
+        # A restore in place leaves the volumes that backups leave out as they are.
+        spared = {disk.volume for disk in body.vm.spec.disks} - {v.name for v in body.volumes}
+        pairs = zip(backup.volumes, volumes, strict=True)
+        volumes = [version for name, version in pairs if name not in spared]
         self._saved["replaced", body.vm.uuid] = {"": self._versions.allowed(body.vm.uuid)}
         self._versions.allow(body.vm.uuid, {root})
         self.restored_from[body.vm.uuid] = body.vm.restoring.backup
