@@ -14,6 +14,7 @@ from msgspec import UNSET
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.live_copy import LiveDisk
 from blixard.hypervisor.disks.staging import Staging
+from blixard.hypervisor.host import capture_markers
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.live_disks import has_overlay
@@ -114,6 +115,9 @@ async def clean_up(ports: ReconcilePorts, files: VmFiles, copy: LiveCopy) -> Non
             name = replaced.files.directory.name
             moves = keeping.former_disks(ports.pools.paths, copy.former, name)
             await ports.gate.keep(copy.former, moves, ports.propose)
+            for move in moves:  # Nothing else would remove the marker of a volume without a record.
+                if not (move.is_directory or await in_thread(move.source.exists)):
+                    await in_thread(partial(capture_markers.remove, move.source))
         staged = await in_thread(partial(replaced.paths, recorded))
         data = guest_data.staged_restore(ports.pools.paths, replaced.id, staged)
         await ports.gate.admit(data, Cause.ORDERED)
