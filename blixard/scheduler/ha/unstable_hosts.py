@@ -92,12 +92,13 @@ def plan_evacuation(
     """Return the VM's migration off an unstable host, or None if no node can take it.
 
     :param may_restart: whether the guest may be shut down if it cannot migrate live. Unlike a
-        failover, that loses no write.
+        failover, that loses no write. A failed attempt reboots the guest for nothing, so the next
+        one waits until the host has failed again.
     """
-    requests = []
-    if _failed_live_migrations(state, vm) < LIVE_ATTEMPTS_MAX:
+    failures, requests = state.leases[vm.node].failures or (), []
+    if _failed_migrations(state, vm, MigrationWay.LIVE, failures[0].at_ms) < LIVE_ATTEMPTS_MAX:
         requests.append(MigrationRequest(vm=vm.name, live=True))
-    if may_restart:
+    if may_restart and not _failed_migrations(state, vm, MigrationWay.RESTART, failures[-1].at_ms):
         requests.append(MigrationRequest(vm=vm.name, offline=True))
     cause = host_failures.unstable_reason(state, vm.node)
     for request in requests:
@@ -106,11 +107,10 @@ def plan_evacuation(
     return None
 
 
-def _failed_live_migrations(state: ClusterState, vm: VmRecord) -> int:
-    first, *_ = state.leases[vm.node].failures or ()
+def _failed_migrations(state: ClusterState, vm: VmRecord, way: MigrationWay, since_ms: int) -> int:
     return sum(
-        (op.vm, op.source, op.way) == (vm.uuid, vm.node, MigrationWay.LIVE)
+        (op.vm, op.source, op.way) == (vm.uuid, vm.node, way)
         and op.state is OperationState.FAILED
-        and op.since_ms >= first.at_ms
+        and op.created_at_ms >= since_ms
         for op in state.operations.values()
     )

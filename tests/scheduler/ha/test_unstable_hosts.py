@@ -65,10 +65,8 @@ def test_second_lapse_of_the_lease_starts_a_live_migration() -> None:
     assert migrations(cluster) == [MigrationWay.LIVE]
 
 
-def test_guest_is_restarted_elsewhere_after_two_failed_live_migrations() -> None:
-    cluster = booted()
-    boot(cluster, times=2)
-    for _ in range(2):
+def fail_migrations(cluster: HaCluster, count: int) -> None:
+    for _ in range(count):
         cluster.run(21)  # The state's clock advances only with each renewal.
         operation = cluster.state.operations[cluster.vm().moving]
         failure = c.AdvanceOperation(
@@ -76,8 +74,27 @@ def test_guest_is_restarted_elsewhere_after_two_failed_live_migrations() -> None
         )
         cluster.commit(failure, "n1")
         cluster.state = cancel_cleanup(cluster.state, "web", operation.target)
+
+
+def test_guest_is_restarted_elsewhere_after_two_failed_live_migrations() -> None:
+    cluster = booted()
+    boot(cluster, times=2)
+    fail_migrations(cluster, 2)
     cluster.run(40)
     assert migrations(cluster) == [MigrationWay.LIVE, MigrationWay.LIVE, MigrationWay.RESTART]
+
+
+def test_failed_restart_elsewhere_is_repeated_only_after_the_next_failure() -> None:
+    cluster = booted()
+    boot(cluster, times=2)
+    fail_migrations(cluster, 2)
+    cluster.run(19)
+    fail_migrations(cluster, 1)
+    cluster.run(300)
+    assert migrations(cluster).count(MigrationWay.RESTART) == 1
+    boot(cluster)
+    cluster.run(40)
+    assert migrations(cluster).count(MigrationWay.RESTART) == 2
 
 
 def test_one_long_absence_with_a_boot_is_one_crash() -> None:
