@@ -46,7 +46,7 @@ def test_action_plugins_handle_options_files_and_secrets(
 def test_an_empty_connection_option_deletes_nothing(
     daemon: DaemonProcess, play: Play, task: Task
 ) -> None:
-    def refused(environment: dict[str, str | None], **options: str) -> dict[str, object]:
+    def refused(environment: dict[str, str | None], **options: str | None) -> dict[str, object]:
         return {
             "blixard.core.blixard_vm": {"name": "kept", "state": "absent", **options},
             "environment": environment,
@@ -61,7 +61,9 @@ def test_an_empty_connection_option_deletes_nothing(
         refused({"BLIXARD_ENDPOINT": None}),
         refused({"BLIXARD_TOKEN": "of-an-admin"}, token=""),
         {"blixard.core.blixard_vm_info": {"endpoint": ""}},
-        {"blixard.core.blixard_vm": {"name": "other", "state": "absent", "token": ""}},
+        refused({}, token="") | {"failed_when": "'runs as an admin' not in deletion.msg"},
+        refused({}, token=None) | {"failed_when": "'runs as an admin' not in deletion.msg"},
+        {"blixard.core.blixard_vm": {"name": "other", "state": "absent", "token": "{{ omit }}"}},
     ]
     done = play(tasks, BLIXARD_ENDPOINT=daemon.endpoint, ANSIBLE_STDOUT_CALLBACK="default")
     assert done.returncode == 0, done.stdout + done.stderr

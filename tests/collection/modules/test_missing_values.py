@@ -264,11 +264,28 @@ def test_every_connection_option_is_classified(
     assert check_connection({}, {}, lambda _: True, True) == []
     assert check_connection({option: "a"}, {variable: missing}, lambda _: True, True) == []
     for given in (({option: missing}, {}), ({}, {variable: missing})):
+        if "token" in given[0]:
+            continue  # See the next test.
         assert len(check_connection(*given, lambda _: True, False)) == (option != "caller")
         assert len(check_connection(*given, lambda _: False, True)) == (option == "endpoint")
         if option not in {"caller", "ca_file"}:
             with pytest.raises(ApiError, match=f"does not fall back to {variable}"):
                 check_connection(*given, lambda _: True, True)
+
+
+@pytest.mark.parametrize(
+    ("token", "has_variable"), [("", False), (None, False), (None, True), (" \n", True)]
+)
+def test_an_empty_token_never_means_no_token(token: str | None, has_variable: bool) -> None:
+    with pytest.raises(ApiError, match="runs as an admin") as caught:
+        check_connection({"token": token}, {}, lambda _: has_variable, False)
+    assert caught.value.field == "token"
+
+
+def test_the_environment_replaces_an_empty_token_except_in_a_deletion() -> None:
+    assert len(check_connection({"token": ""}, {}, lambda _: True, False)) == 1
+    with pytest.raises(ApiError, match="does not fall back to BLIXARD_TOKEN"):
+        check_connection({"token": ""}, {}, lambda _: True, True)
 
 
 def test_a_vm_of_a_set_inherits_a_missing_value() -> None:

@@ -23,7 +23,7 @@ options:
         by commas. The variable can be shared with other clients of the cluster. Endpoints that the
         collection does not support, such as V(grpc://host:port), are skipped.
       - In a task, an empty value causes a warning. A task that deletes data fails instead of
-        replacing an empty value with the environment variable. The same applies to O(token).
+        replacing an empty value with the environment variable.
     type: list
     elements: str
     default:
@@ -33,6 +33,8 @@ options:
       - API token, which V(https://) endpoints require. On a Unix socket and over SSH, a task has
         the token's rights if there is a token, and otherwise those of an admin.
       - If not set, the environment variable E(BLIXARD_TOKEN) is used.
+      - V(null) fails the task. So does an empty string, unless E(BLIXARD_TOKEN) is set and the task
+        deletes no data. Use C(omit) to give no token.
     type: str
   ca_file:
     description:

@@ -152,7 +152,7 @@ class ApiAction(ActionBase):
     def _check_connection(self, params):
         """Return warnings about connection options without a value.
 
-        :raises ApiError: if the task would delete data through an environment variable instead.
+        :raises ApiError: if the task would lose its token, or delete data through an environment variable.
         """
         environment = self._task_environment()
 

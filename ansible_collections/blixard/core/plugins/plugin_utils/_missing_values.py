@@ -218,8 +218,13 @@ def check_connection(args: Mapping, environment: Mapping, falls_back: Callable[[
 
     :param environment: the task's `environment`, whose variables stand in for omitted options.
     :param falls_back: returns whether an option gets its value from an environment variable.
-    :raises ApiError: if the task would delete data through such a value.
+    :raises ApiError: if the task would delete data through such a value, or run without the token that it sets.
     """
+    # Ansible reads the environment variable only for an omitted option, and only an empty string is omitted.
+    token = args.get("token", "omitted")
+    if (token is None or not str(token).strip()) and not (token == "" and falls_back("token")):
+        message = f"has no value. Without a token, a task on a Unix socket or over SSH runs as an admin. {_REMEDY}"
+        raise ApiError("invalid_argument", message, field="token")
     warnings = []
     for option, variable in _argspec.CONNECTION_ENV.items():
         source, key = (args, option) if option in args else (environment, variable)
