@@ -28,7 +28,13 @@ _CLASS_ROWS = {
     ),
     (FieldClass.IDENTITY, False): (
         "identity",
-        ("new", "from the backup, with the current addresses", "kept", "kept", "current"),
+        (
+            "new",
+            "from the backup, with the current addresses and user-data",
+            "kept",
+            "kept",
+            "current",
+        ),
     ),
     (FieldClass.POLICY, False): ("policy", ("default", "current", "kept", "default", "current")),
     (FieldClass.POLICY, True): (

@@ -119,7 +119,7 @@ async def test_backup_is_restored_in_place(node: InProcessNode) -> None:
         original.spec,
         original.created_at_ms,
     )
-    assert (disks(node), user_data(node), now.restoring) == (backed_up, SECRET, UNSET)
+    assert (disks(node), user_data(node), now.restoring) == (backed_up, "#cloud-config\n", UNSET)
     assert last.warnings == (
         "volume later is not in the backup: the volume is detached and left unchanged",
     )

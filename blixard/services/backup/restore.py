@@ -143,6 +143,7 @@ class RestoreService:
                 manifest = Manifest(backup, replace(manifest.body, volumes=()))
             _check_same_target(node_ctx, request, target)
             restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
+            await restore_plan.keep_logins()
             planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
             await _check_no_orphaned_files(node_ctx, restore_plan)
             await _check_replaced_disks(node_ctx, planned_vm)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute
 from blixard.backups.manifest import Manifest
 from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
@@ -36,6 +37,7 @@ from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.machine_layout import restored_layout, usable_layout
 from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.services.authz.exemptions import without_exemptions
+from blixard.services.backup.restore_logins import LoginKeeper, RestoredLogins
 from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.replication.fencing import Fence
@@ -86,8 +88,18 @@ class RestorePlan:
         self.staging_id = generate_uuid(random)
         self.volume_uuids = [generate_uuid(random) for _ in spec.disks]
         self.warnings: tuple[str, ...] = ()
+        self._login_keeper: LoginKeeper | None = None
         self.disk_pools: tuple[str, ...] = ()
         """Where the root disk and each volume are written. The first `decide` call fixes this."""
+
+    async def keep_logins(self) -> None:
+        """Let a VM that gets one of its own backups keep its current SSH keys and password."""
+        node_ctx, old = self._ctx.node_ctx, self._original_vm
+        if old is None or old.uuid != self.backup.uuid or not upgrade_is_finished(node_ctx.state):
+            return
+        saved = None if self._request.without_user_data else self.spec.user_data
+        self._login_keeper = LoginKeeper(node_ctx.secrets, saved, self.backup.created_at_ms)
+        await compute(self._login_keeper.plan, old)
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         """Return the restore command for the given state.
@@ -144,6 +156,10 @@ class RestorePlan:
             planning_state, spec, tenant=self._tenant, nodes=[self._node]
         )
         layout, layout_warnings = usable_layout(state, self._saved_layout(state))
+        logins = RestoredLogins(spec.user_data)
+        if old is not None and self._login_keeper is not None:
+            logins = self._login_keeper.plan(old)
+        spec = replace(spec, user_data=logins.user_data)
         placement = spec.placement
         if old is not None and fenced_vm is None:
             # The VM stays on its node, even if it violates its placement rules there.
@@ -160,6 +176,7 @@ class RestorePlan:
             uuid=self.uuid,
             disk_bytes=self._body.root.size_bytes,
             layout=layout,
+            logins=logins.record,
             # The guest has had its first boot, so a clone must not inherit the user-data.
             power_generation=create_command.vm.power_generation or int(bool(spec.user_data)),
             spec=replace(
@@ -186,7 +203,7 @@ class RestorePlan:
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
-        self.warnings += device_warnings + layout_warnings
+        self.warnings += device_warnings + layout_warnings + logins.warnings
         self.warnings += restores.blank_firmware_warnings(
             spec, self._body.tpm.size_bytes, self._body.variables.size_bytes
         )

@@ -46,6 +46,19 @@ def after_rollback(vm: VmRecord, taken_at_ms: int) -> LoginRecord | UnsetType:
     return replace(old, uncertain=uncertain, other_keys=_newest(old.withdrawn_keys, old.other_keys))
 
 
+def after_restore(vm: VmRecord, change: LoginChange, taken_at_ms: int) -> LoginRecord | UnsetType:
+    """Return the logins of a VM that gets a backup's disks. `change` leads from the backup to now.
+
+    The VM's record alone is not enough, because a rebuild or a deletion ends that record.
+    """
+    old = after_rollback(vm, taken_at_ms)
+    if not (undone := change.after.differences(change.before)):
+        return old
+    old = old or LoginRecord(change.accounts, stored=change.after, applied=change.after)
+    uncertain = tuple(sorted({*old.uncertain, *undone}))
+    return replace(old, uncertain=uncertain, other_keys=_newest(old.other_keys, change.before.keys))
+
+
 def report(state: ClusterState, command: c.Command, body: ReportLogins) -> tuple[ClusterState, str]:
     """Record the node's progress, unless the VM was changed in the meantime."""
     vm = permits.require_vm(state, body.uuid)
