@@ -48,7 +48,8 @@ class UndeleteVm(Value, frozen=True, tag="undelete_vm"):
     """Turns a deleted VM at `expect_revision` into a stopped VM.
 
     The other fields replace the parts of the spec that refer to resources which the deletion has
-    released. `spec` first replaces the whole spec of a VM that returns under another name.
+    released. `spec` first replaces the whole spec of a VM that returns under another name, or
+    with lower limits.
     """
 
     uuid: str

@@ -96,6 +96,7 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         ),
         warnings=(
             *creation.warnings,
+            *vm_limits.lowering_warnings(tenant, spec, complete_request.spec),
             *_crash_consistency_warnings(source, desired),
             *identity.copy_warnings(source.spec, vm.spec),
             *static_addresses.copy_warnings(source.spec, vm.spec),

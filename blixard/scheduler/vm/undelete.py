@@ -13,6 +13,7 @@ from blixard.model.vm import DiskSpec, NicSpec
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.vm import addresses, nics, static_addresses
 from blixard.scheduler.vm.inheritance import with_policy_of_copy
+from blixard.state.access import vm_limits
 from blixard.state.cluster import ClusterState
 from blixard.state.devices import requirements as devices
 from blixard.state.feature_levels import upgrade_is_finished
@@ -50,6 +51,10 @@ def plan_undelete(
             "nodes: finish the upgrade, or undelete the VM under its own name"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="new_name")
+    saved_spec = vm.spec
+    if upgrade_is_finished(state):  # An earlier version would not apply the command's spec.
+        vm = replace(vm, spec=vm_limits.within_maximums(state, vm.owner, vm.spec))
+    has_new_spec = vm.spec != deleted.vm.spec
     deleted = replace(deleted, vm=vm)
     groups = tuple(
         group
@@ -72,6 +77,7 @@ def plan_undelete(
             )
         new_nics = _reclaim_nics(state, vm, name)
         warnings += _nic_warnings(state, vm.spec.nics, new_nics)
+    warnings += vm_limits.lowering_warnings(vm.owner, saved_spec, vm.spec)
     disks: list[DiskSpec] = []
     for disk in vm.spec.disks:
         if reason := _volume_blocker(state, deleted, disk.volume):
@@ -91,7 +97,7 @@ def plan_undelete(
         network_config=nics.replace_macs(vm.spec.network_config, vm.spec.nics, new_nics),
         security_groups=groups,
         disks=tuple(disks),
-        spec=vm.spec if has_new_policy else UNSET,
+        spec=vm.spec if has_new_spec else UNSET,
     )
     return body, tuple(warnings)
 

@@ -42,6 +42,7 @@ from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.replication.fencing import Fence
 from blixard.services.validation import images as image_checks
+from blixard.state.access.vm_limits import lowering_warnings
 from blixard.state.backup import restores as rules
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import upgrade_is_finished
@@ -167,6 +168,7 @@ class RestorePlan:
         desired = replace(self._desired_vm(spec, image), layout=layout or None)
         create_command = plan_vm(planning_state, desired).body
         assert isinstance(create_command, c.CreateVm)
+        limit_warnings = lowering_warnings(self._tenant, spec, create_command.vm.spec)
         spec = create_command.vm.spec
         if layout:
             same_vm = old if self.uuid == self.backup.uuid else None
@@ -203,7 +205,7 @@ class RestorePlan:
         )
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
-        self.warnings += device_warnings + layout_warnings + logins.warnings
+        self.warnings += device_warnings + layout_warnings + limit_warnings + logins.warnings
         self.warnings += restores.blank_firmware_warnings(
             spec, self._body.tpm.size_bytes, self._body.variables.size_bytes
         )

@@ -48,6 +48,20 @@ def within_maximums(
     return replace(spec, **lowered)
 
 
+def lowering_warnings(tenant: str, old: VmSpec, new: VmSpec) -> tuple[str, ...]:
+    """Return a warning for each setting that `within_maximums` has lowered."""
+    return tuple(
+        f"{name} is lowered from {_describe(_amount(old, name))} to "
+        f"{_describe(_amount(new, name))}, the maximum of tenant {tenant}"
+        for name in LIMITED_SETTINGS
+        if _amount(new, name) < _amount(old, name)
+    )
+
+
+def _describe(amount: float) -> str:
+    return "no limit" if amount == math.inf else f"{amount:.10g}"
+
+
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     """Check the VM that a command creates or changes.
 

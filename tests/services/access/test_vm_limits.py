@@ -83,10 +83,25 @@ async def test_an_existing_vm_keeps_its_settings_but_its_copies_do_not(node: InP
     await expect_error(node.apply(disk_limit_iops=8001, **ACME))
     error = await expect_error(node.apply("clone", clone_of="web1", cpu_limit=2.0, **ACME))
     assert error.field == "spec.cpu_limit"
-    await node.apply("clone", clone_of="web1", **ACME)
-    await restore(node, new_name="restored")
+    cloned = await node.apply("clone", clone_of="web1", **ACME)
+    restored = await restore(node, new_name="restored")
+    warning = "cpu_weight is lowered from 900 to 200, the maximum of tenant acme"
+    assert warning in cloned.warnings and warning in restored.warnings
     assert settings(node) == (900, 0, 0, 8000, 0)
     assert settings(node, "clone") == settings(node, "restored") == MAXIMUMS
+
+
+async def test_an_undelete_lowers_a_vm_to_the_current_maximums(node: InProcessNode) -> None:
+    client = client_of(node)
+    await client.set_vm_retention(3600)
+    await node.apply(cpu_limit=2.0, **NEW_VM)
+    await node.wait("web1", WaitCondition.DEFINED)
+    await client.delete_vm("web1")
+    await node.until(lambda: node.state.vm("web1") is None)
+    await limit(node, max_cpu_limit=0.5)
+    reply = await client.undelete_vm("web1")
+    assert node.vm("web1").spec.cpu_limit == 0.5
+    assert reply.warnings == ("cpu_limit is lowered from 2 to 0.5, the maximum of tenant acme",)
 
 
 async def test_a_transfer_lowers_a_vm_to_the_maximums_of_its_new_tenant(
