@@ -31,7 +31,7 @@ from blixard.model.vm_fields import SETTINGS, Kind
 _SETTINGS_WITH_OWN_ROW = {
     *("description", "image", "image_streaming", "pool", "disk_mib", "cdrom", "security_groups"),
     *("vcpus", "max_vcpus", "memory_mib", "max_memory_mib", "hostname", "hardware_revision"),
-    *("autostart", "autostart_order", "autostart_delay_seconds", "devices"),
+    *("autostart", "autostart_order", "autostart_delay_seconds", "devices", "isolation"),
     *ha.FIELDS,
     *io_limits.FIELDS,
     *quiesce.FIELDS,
@@ -106,6 +106,7 @@ def vm_details(vm: Vm, *, exists: bool = True, space: Sequence[DiskSpace] = ()) 
             ("interfaces", ", ".join(map(format_interface, spec.nics))),
             ("forwards", ", ".join(_format_forwards(spec))),
             ("security groups", ", ".join(spec.security_groups)),
+            ("isolation", spec.isolation.value),
             ("devices", ", ".join(spec.devices)),
             *(("host device", _format_assignment(held)) for held in vm.status.devices),
             ("I/O limits", _format_io_limits(spec)),

@@ -23,6 +23,7 @@ from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.parse import short_retention_warnings
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import WaitCondition
+from blixard.model.vm_recovery import OldDisk, OldDiskCause, OldDiskState
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the deleted VM.")]
 Uuid = Annotated[
@@ -130,10 +131,17 @@ async def purge(session: Session, name: Name, uuid: Uuid = "", if_tenant: IfTena
     session.show_result(reply, f"{name} is {'being purged' if reply.pending else 'purged'}")
     with suppress(BlixardError):  # The purge has succeeded, even if a policy forbids this list.
         disks = await session.client.old_disks(name)
-        if ids := ", ".join(disk.id for disk in disks if not disk.vm_name):
+        if ids := ", ".join(disk.id for disk in disks if _outlasts_purge(disk, reply.pending)):
             session.print_warning(
                 f"old disks remain ({ids}): see 'blixard vm old-disk list {name}'"
             )
+
+
+def _outlasts_purge(disk: OldDisk, is_pending: bool) -> bool:
+    """The end of a purge deletes the old disks that restores, rebuilds and returns have left."""
+    was_requested = bool(disk.expires_at_ms) or disk.cause is OldDiskCause.REBUILD
+    is_deleted = disk.state is OldDiskState.DELETING or (is_pending and was_requested)
+    return not (disk.vm_name or is_deleted)
 
 
 def _table(vms: Sequence[DeletedVm]) -> str:

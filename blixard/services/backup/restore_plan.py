@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.aiokit.pacing import compute
@@ -10,6 +10,7 @@ from blixard.backups.manifest import Manifest
 from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
+from blixard.model.backup_coverage import RecentBackup
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import restored_image_name
 from blixard.model.machine_layout import MachineLayout
@@ -179,6 +180,7 @@ class RestorePlan:
             disk_bytes=self._body.root.size_bytes,
             layout=layout,
             logins=logins.record,
+            recent_backups=self._recent_backups(state) if old is None else UNSET,
             # The guest has had its first boot, so a clone must not inherit the user-data.
             power_generation=create_command.vm.power_generation or int(bool(spec.user_data)),
             spec=replace(
@@ -231,6 +233,19 @@ class RestorePlan:
             ),
             platform=create_command.platform,
         )
+
+    def _recent_backups(self, state: ClusterState) -> tuple[RecentBackup, ...] | UnsetType:
+        """Return the backup as the last one of a deleted VM that returns as itself.
+
+        An off-site copy does not count, because the state does not learn of its deletion.
+        """
+        backup = self.backup
+        origin = (backup.uuid, backup.tenant, backup.cluster_id)
+        is_own = origin == (self.uuid, self._tenant, state.cluster_id)
+        is_offsite = backup.store in self._ctx.node_ctx.backups.buckets
+        if not is_own or is_offsite or not upgrade_is_finished(state):
+            return UNSET
+        return (RecentBackup(backup.id, backup.store, backup.created_at_ms),)
 
     def _saved_layout(self, state: ClusterState) -> MachineLayout | None:
         """Return the backup's machine layout. For an older backup, its VM's is the best guess."""

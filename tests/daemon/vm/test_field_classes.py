@@ -67,6 +67,7 @@ async def test_a_deleted_vm_returns_as_itself(lan: OperatedCluster, user_data: s
     restored = lan.vm("db")
     assert (restored.uuid, restored.spec) == (original.uuid, original.spec)
     assert restored.user_data_fingerprint == original.user_data_fingerprint
+    assert restored.recent_backups and restored.recent_backups[-1].id in await lan.run("vm show db")
     await lan.run("vm clone db clone")
     assert not lan.vm("clone").user_data_fingerprint
 

@@ -1,0 +1,27 @@
+"""What the CLI reports about VMs, among complete daemons."""
+
+from __future__ import annotations
+
+import re
+
+from tests.support.clusters.operated import OperatedCluster
+
+SMALL = "--image tiny --disk 2MiB --memory 64MiB --no-start"
+
+
+async def test_vm_show_names_the_isolation(cluster: OperatedCluster) -> None:
+    for isolation in ("none", "standard"):
+        await cluster.run(f"vm create {isolation} {SMALL} --isolation {isolation}")
+        assert re.search(rf"isolation +{isolation}\n", await cluster.run(f"vm show {isolation}"))
+
+
+async def test_a_purge_does_not_name_the_old_disks_that_it_deletes(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.run("cluster retention --keep 1d")
+    await cluster.run(f"vm create db {SMALL}")
+    await cluster.run("vm backup create db")
+    await cluster.run("vm backup restore db --replace")
+    await cluster.run("vm delete db")
+    assert await cluster.client.old_disks("db")
+    assert "old disks remain" not in await cluster.run("vm purge db")
