@@ -198,7 +198,7 @@ def image_sandbox() -> Sandbox:
             "the user for parsing disk images does not exist; using an unassigned UID instead",
             user=IMAGE_USER,
             uid=uid,
-            remedy="systemd-sysusers packaging/sysusers.d/blixard.conf, then restart blixardd",
+            remedy="systemd-sysusers blixard.conf, then restart blixardd",
         )
         return Sandbox(Identity(uid, uid))
     _log.info("disk images are parsed in a sandbox", user=IMAGE_USER, uid=account.pw_uid)

@@ -252,7 +252,7 @@ def test_image_sandbox_uses_the_packaged_user(
         with pytest.raises(KeyError):
             pwd.getpwuid(nameless.uid)
         assert log_output[-1]["log_level"] == "warning"
-        assert "systemd-sysusers" in str(log_output[-1]["remedy"])
+        assert "systemd-sysusers blixard.conf" in str(log_output[-1]["remedy"])
         monkeypatch.setattr(module.os, "geteuid", lambda: 1000)
         image_sandbox.cache_clear()
         assert image_sandbox().identity is None

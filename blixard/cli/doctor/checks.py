@@ -151,7 +151,7 @@ def check_qemu(facts: Facts) -> Iterator[Finding]:
         yield _warn(
             "qemu-img",
             "the user blixard-img does not exist: qemu-img runs under an unnamed user ID",
-            "systemd-sysusers packaging/sysusers.d/blixard.conf; systemctl restart blixardd",
+            "systemd-sysusers blixard.conf; systemctl restart blixardd",
         )
     if facts.requirements.backend != "libvirt":
         return

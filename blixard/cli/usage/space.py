@@ -10,6 +10,7 @@ from blixard.cli.base.completion import node_names, pool_names, vm_names
 from blixard.cli.base.options import TenantFilter, command
 from blixard.cli.base.session import Session
 from blixard.cli.views.space import space_table
+from blixard.model.pool import stored_pool_name
 from blixard.model.requests import DiskSpaceKind
 
 
@@ -51,6 +52,11 @@ async def space(
     reply = await session.client.disk_space(
         kinds=kind or (), vm_names=names or (), node=node, pool=pool, tenant=tenant, limit=limit
     )
+    # The API's filters match nothing for a misspelled name. These calls fail with NOT_FOUND.
+    for name in sorted(set(names or ()) - {entry.vm for entry in reply.entries}):
+        await session.client.vm(name)
+    if not reply.entries and stored_pool_name(pool):
+        await session.client.pool(pool)
     session.show(reply, lambda: space_table(reply))
     if reply.missing_nodes:
         nodes = ", ".join(reply.missing_nodes)

@@ -94,7 +94,7 @@ def adapt_spec(
             disk.volume, backup_spec.name, name, (used_volume_names - own_volumes) | others, others
         )
         disks.append(replace(disk, volume=volume))
-        if volume != disk.volume:
+        if volume != disk.volume and volume not in own_volumes:
             warnings.append(
                 f"volume {disk.volume} already exists, so the restored volume is named {volume}: "
                 "reconfigure the guest if it finds the volume by serial number"

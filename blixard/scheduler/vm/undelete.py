@@ -12,6 +12,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import DiskSpec, NicSpec
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.vm import addresses, nics, static_addresses
+from blixard.scheduler.vm.address_conflicts import describe_vm
 from blixard.scheduler.vm.inheritance import with_policy_of_copy
 from blixard.state.access import vm_limits
 from blixard.state.cluster import ClusterState
@@ -22,6 +23,7 @@ from blixard.state.network.security_groups import is_ambiguous_mac
 from blixard.state.network.usage import networks_on, supports_forwards
 from blixard.state.pools.disks import is_shared, volume_disk
 from blixard.state.vm.forwards import forwarded_ports
+from blixard.state.vm.static_addresses import find_duplicate
 from blixard.state.vm.volumes import is_reachable_from
 
 
@@ -102,15 +104,20 @@ def plan_undelete(
     return body, tuple(warnings)
 
 
-def check_same_addresses(vm: VmRecord, body: UndeleteVm) -> None:
+def check_same_addresses(state: ClusterState, vm: VmRecord, body: UndeleteVm) -> None:
     """Refuse to return a VM under its own name without an address that its guest has stored."""
     for old, new in zip(vm.spec.nics, body.nics, strict=False) if body.name == vm.name else ():
         if (old.mac, old.static_ips) != (new.mac, new.static_ips):
             lost = old.mac if old.mac != new.mac else " or ".join(old.static_ips)
+            if old.mac != new.mac:
+                other = next((state.vms.get(key) for key in state.macs.get(old.mac, ())), None)
+            else:
+                other = duplicate[1] if (duplicate := find_duplicate(state, vm.uuid, old)) else None
+            why = f", because {describe_vm(state, other)} has it" if other else ""
             raise BlixardError(
                 Code.ALREADY_EXISTS,
-                f"the address {lost} of VM {vm.name} is no longer available: free it, or undelete "
-                "the VM under a new name, with other addresses",
+                f"the address {lost} of VM {vm.name} is no longer available{why}: free it, or "
+                "undelete the VM under a new name (--as), with other addresses",
                 field="new_name",
             )
 

@@ -218,8 +218,9 @@ class Authorizer:
         message += f"policy {policy_name}" if policy_name else "the cluster's policies"
         if policy_name and principal.role is Role.ADMIN and self._is_locked_out(state, principal):
             message += (
-                ", which also denies deleting that policy. Policies do not apply on a node's "
-                f"Unix socket, so run on a node: sudo blixard policy delete {policy_name}"
+                ", which also denies deleting that policy. On a node's Unix socket, policies "
+                "apply only to a token, so run on a node without a token: "
+                f"sudo blixard policy delete {policy_name}"
             )
         return BlixardError(Code.PERMISSION_DENIED, message, reason=Reason.POLICY_FORBIDS)
 

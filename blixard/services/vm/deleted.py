@@ -69,7 +69,7 @@ async def undelete_vm(ctx: CallContext, request: r.UndeleteVmRequest) -> r.Undel
         body, warnings = plan_undelete(
             state, deleted, new_name=request.new_name, without_nics=request.without_nics
         )
-        check_same_addresses(deleted.vm, body)
+        check_same_addresses(state, deleted.vm, body)
         check_images(node_ctx.state_machine.state, deleted.vm)
         return Decision(body=body, memo=msgspec.msgpack.encode(warnings))
 
@@ -120,7 +120,11 @@ def _select(
     found = retention.find(state, request.name, request.uuid, request.tenant)
     if not found:
         uuid = f" with UUID {request.uuid}" if request.uuid else ""
-        why = "" if state.vm_retention_seconds else ": the retention of deleted VMs is turned off"
+        why = ""
+        if not state.vm_retention_seconds:
+            why = ": the retention of deleted VMs is turned off"
+            if isinstance(request, r.UndeleteVmRequest) and state.vm(request.name) is None:
+                why += f". If the VM has a backup, run 'blixard vm backup restore {request.name}'"
         message = f"there is no deleted VM {request.name}{uuid}{why}"
         raise BlixardError(
             Code.NOT_FOUND, message, field="name", reason=Reason.DELETED_VM_NOT_FOUND

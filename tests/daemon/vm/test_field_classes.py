@@ -120,7 +120,9 @@ async def test_an_undeleted_vm_is_itself_or_has_the_policy_of_a_copy(lan: Operat
 
     await lan.run("vm delete db")
     await lan.run(f"vm create other {SMALL} {STATIC}")
-    assert "192.0.2.21 of VM db is no longer available" in await lan.run("vm undelete db", code=1)
+    refusal = await lan.run("vm undelete db", code=1)
+    assert "192.0.2.21 of VM db is no longer available, because VM other has it" in refusal
+    assert "--as" in refusal
     await lan.run("vm undelete db --as old")
     old = lan.vm("old")
     assert (old.uuid, old.spec.labels, old.spec.autostart) == (original.uuid, {}, "previous")

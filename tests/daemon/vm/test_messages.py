@@ -25,3 +25,25 @@ async def test_a_purge_does_not_name_the_old_disks_that_it_deletes(
     await cluster.run("vm delete db")
     assert await cluster.client.old_disks("db")
     assert "old disks remain" not in await cluster.run("vm purge db")
+
+
+async def test_a_restore_does_not_warn_about_the_name_that_a_volume_already_has(
+    cluster: OperatedCluster,
+) -> None:
+    await cluster.run(f"vm create db {SMALL}")
+    await cluster.run("volume create data --size 1MiB")
+    await cluster.run("volume attach data db")
+    await cluster.run("vm backup create db")
+    await cluster.run("volume detach data")
+    assert "already exists" in await cluster.run("vm backup restore db --replace")
+    disks = cluster.vm("db").spec.disks
+    assert "already exists" not in await cluster.run("vm backup restore db --replace")
+    assert cluster.vm("db").spec.disks == disks
+
+
+async def test_unknown_names_are_errors(cluster: OperatedCluster) -> None:
+    for line in ("space nosuch", "space --pool nosuch"):
+        code, output = await cluster.try_run(line)
+        assert code and "nosuch" in output
+    await cluster.run("space --pool default")
+    assert "blixard vm backup restore db" in await cluster.run("vm undelete db", code=None)

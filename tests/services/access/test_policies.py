@@ -207,7 +207,7 @@ async def test_locked_out_admin_is_told_how_to_delete_the_policy(node: InProcess
         with pytest.raises(BlixardError) as caught:
             await node.call("VmService/ListVms", r.ListVmsRequest(), role=role)
         assert (
-            "Unix socket, so run on a node: sudo blixard policy delete oops" in str(caught.value)
+            "on a node without a token: sudo blixard policy delete oops" in str(caught.value)
         ) is has_hint
     forbid_list = 'forbid (principal, action == Action::"VmService/ListVms", resource);'
     await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=forbid_list))
