@@ -130,6 +130,7 @@ def test_error_is_reported_once_with_its_position() -> None:
         ('["admin", "opertor"].contains(principal.role)', '"opertor" is not a valid role'),
         ('"tokn" != principal.kind', "is not a valid kind: expected one of token, certificate"),
         ('principal == Caller::"certificate:lab-ops"', ""),
+        ('context.weekday == "Wednesday"', ""),
         ('principal.role == "operator" && resource.name == "opertor"', ""),
     ],
 )

@@ -38,9 +38,9 @@ async def list_(session: Session) -> None:
 async def set_(session: Session, name: Name, file: File) -> None:
     """Create or replace a custom policy.
 
-    The policy takes effect immediately on every node. Policies do not apply to callers on a node's
-    Unix socket. A policy that locks out all administrators is therefore accepted only on that
-    socket, where you can also change it again.
+    The policy takes effect immediately on every node. On a node's Unix socket, policies apply only
+    to a caller with a token. A policy that locks out all administrators is therefore accepted only
+    there, without a token, where you can also change it again.
 
     Examples:
         blixard policy set night night.cedar

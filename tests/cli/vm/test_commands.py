@@ -196,6 +196,7 @@ async def test_vm_show_output(run: Run, cluster: ApiNode) -> None:
         " memory     128 MiB\n"
         " image      tiny-debian:1\n"
         " addresses  10.0.2.15\n"
+        " isolation  none\n"
         " labels     a=1, b=2\n"
         " uuid       6c1f6e0e-0000-4000-8000-000000000001\n"
     )

@@ -32,9 +32,9 @@ async def test_a_restore_does_not_warn_about_the_name_that_a_volume_already_has(
 ) -> None:
     await cluster.run(f"vm create db {SMALL}")
     await cluster.run("volume create data --size 1MiB")
-    await cluster.run("volume attach data db")
+    await cluster.run("vm update db --add-volume data")
     await cluster.run("vm backup create db")
-    await cluster.run("volume detach data")
+    await cluster.run("vm update db --remove-volume data")
     assert "already exists" in await cluster.run("vm backup restore db --replace")
     disks = cluster.vm("db").spec.disks
     assert "already exists" not in await cluster.run("vm backup restore db --replace")

@@ -231,8 +231,14 @@ PROMISES = {
     ),
     "A list call is authorized as a whole": "services/access/test_policies.py"
     "::test_list_is_authorized_once_not_per_item",
-    "Policies do not apply to callers": "services/access/test_policies.py"
+    "apply only to a caller with a token": "services/access/test_policies.py"
     "::test_policies_do_not_apply_on_the_unix_socket",
+    "keep all administrators from signing in": "services/access/test_policies.py"
+    "::test_policy_that_locks_out_all_admins_is_refused_over_the_network",
+    **dict.fromkeys(
+        ("warns about an unknown caller", "does not detect other conditions"),
+        "security/test_cedar.py::test_condition_that_can_never_match_causes_a_warning",
+    ),
     "`limits.calls_per_second`": "security/test_rate_limit.py::"
     "test_burst_is_allowed_and_then_the_rate_applies",
     "Unix socket is not limited": NO_LIMIT,
