@@ -97,7 +97,7 @@ def adapt_spec(
         )
         restored = with_current_options(disk, current[volume]) if volume in current else disk
         disks.append(replace(restored, volume=volume))
-        if volume != disk.volume:
+        if volume != disk.volume and volume not in own_volumes:
             warnings.append(
                 f"volume {disk.volume} already exists, so the restored volume is named {volume}: "
                 "reconfigure the guest if it finds the volume by serial number"

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.aiokit.pacing import compute
 from blixard.backups.manifest import Manifest, Volume, blank_volume
 from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
+from blixard.model.backup_coverage import RecentBackup
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import restored_image_name
 from blixard.model.machine_layout import MachineLayout
@@ -36,10 +38,12 @@ from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.machine_layout import restored_layout, usable_layout
 from blixard.scheduler.vm.update import DesiredVm, given_fields
 from blixard.services.authz.exemptions import without_exemptions
+from blixard.services.backup.restore_logins import LoginKeeper, RestoredLogins
 from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.replication.fencing import Fence
 from blixard.services.validation import images as image_checks
+from blixard.state.access.vm_limits import lowering_warnings
 from blixard.state.backup import restores as rules
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import upgrade_is_finished
@@ -94,8 +98,18 @@ class RestorePlan:
         self.staging_id = generate_uuid(random)
         self.volume_uuids = [generate_uuid(random) for _ in written]
         self.warnings: tuple[str, ...] = ()
+        self._login_keeper: LoginKeeper | None = None
         self.disk_pools: tuple[str, ...] = ()
         """Where the root disk and each volume are written. The first `decide` call fixes this."""
+
+    async def keep_logins(self) -> None:
+        """Let a VM that gets one of its own backups keep its current SSH keys and password."""
+        node_ctx, old = self._ctx.node_ctx, self._original_vm
+        if old is None or old.uuid != self.backup.uuid or not upgrade_is_finished(node_ctx.state):
+            return
+        saved = None if self._request.without_user_data else self.spec.user_data
+        self._login_keeper = LoginKeeper(node_ctx.secrets, saved, self.backup.created_at_ms)
+        await compute(self._login_keeper.plan, old)
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
         """Return the restore command for the given state.
@@ -155,6 +169,10 @@ class RestorePlan:
             planning_state, spec, tenant=self._tenant, nodes=[self._node]
         )
         layout, layout_warnings = usable_layout(state, self._saved_layout(state))
+        logins = RestoredLogins(spec.user_data)
+        if old is not None and self._login_keeper is not None:
+            logins = self._login_keeper.plan(old)
+        spec = replace(spec, user_data=logins.user_data)
         placement = spec.placement
         if old is not None and fenced_vm is None:
             # The VM stays on its node, even if it violates its placement rules there.
@@ -162,6 +180,7 @@ class RestorePlan:
         desired = replace(self._desired_vm(spec, image), layout=layout or None)
         create_command = plan_vm(planning_state, desired).body
         assert isinstance(create_command, c.CreateVm)
+        limit_warnings = lowering_warnings(self._tenant, spec, create_command.vm.spec)
         spec = create_command.vm.spec
         if layout:
             same_vm = old if self.uuid == self.backup.uuid else None
@@ -176,6 +195,8 @@ class RestorePlan:
             uuid=self.uuid,
             disk_bytes=self.body.root.size_bytes,
             layout=layout,
+            logins=logins.record,
+            recent_backups=self._recent_backups(state) if old is None else UNSET,
             # The guest has had its first boot, so a clone must not inherit the user-data.
             power_generation=create_command.vm.power_generation or int(bool(spec.user_data)),
             spec=replace(
@@ -203,6 +224,7 @@ class RestorePlan:
         volumes = zip(create_command.volumes, self.volume_uuids, pools.volume_pools, strict=True)
         self.warnings = adapted.warnings + pools.warnings + network_warnings + model_warnings
         self.warnings += device_warnings + layout_warnings + option_warnings
+        self.warnings += limit_warnings + logins.warnings
         if not self._request.keep_volumes:
             pairs = zip(spec.disks, self.spec.disks, strict=True)
             blank = [new.volume for new, saved in pairs if not saved.is_backed_up]
@@ -241,6 +263,19 @@ class RestorePlan:
         return excluded_volumes.spared_volumes(
             state, old, self._saved_disks, host_is_off=self._fence is not None
         )
+
+    def _recent_backups(self, state: ClusterState) -> tuple[RecentBackup, ...] | UnsetType:
+        """Return the backup as the last one of a deleted VM that returns as itself.
+
+        An off-site copy does not count, because the state does not learn of its deletion.
+        """
+        backup = self.backup
+        origin = (backup.uuid, backup.tenant, backup.cluster_id)
+        is_own = origin == (self.uuid, self._tenant, state.cluster_id)
+        is_offsite = backup.store in self._ctx.node_ctx.backups.buckets
+        if not is_own or is_offsite or not upgrade_is_finished(state):
+            return UNSET
+        return (RecentBackup(backup.id, backup.store, backup.created_at_ms),)
 
     def _saved_layout(self, state: ClusterState) -> MachineLayout | None:
         """Return the backup's machine layout. For an older backup, its VM's is the best guess."""
