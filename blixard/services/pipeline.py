@@ -44,7 +44,7 @@ from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext, ScopedNodeContext
 from blixard.services.base.ownership import check_owner
 from blixard.services.base.resources import SUBJECT_FIELD, named_records
-from blixard.services.base.revisions import check_expectation
+from blixard.services.base.revisions import check_expectation, check_identity
 from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.problems.service import ProblemService
@@ -134,6 +134,7 @@ class Pipeline:
         await self._linearize(call)
         context.reauthorize()
         record_cross_tenant_access(self._node_ctx, call, context.node_ctx.state)
+        _check_identity_unless_retry(context)
         if getattr(call.request, "dry_run", False):
             # A plan for a resource that the caller does not expect fails for misleading reasons.
             check_expectation(context.call.request, context.node_ctx.state)
@@ -148,6 +149,7 @@ class Pipeline:
         await self._linearize(call)
         context.reauthorize()
         record_cross_tenant_access(self._node_ctx, call, context.node_ctx.state)
+        _check_identity_unless_retry(context)
         items = self.guard_stream(
             call, self._handlers[call.method.key](context, context.call.request)
         )
@@ -405,3 +407,12 @@ class Pipeline:
             self._metrics.problems.set(problems)
             await self._before_metrics()
             return await compute(self._metrics.render)
+
+
+def _check_identity_unless_retry(context: CallContext) -> None:
+    """Check `expect_uuid` before the handler, which may act before it commits a command.
+
+    A retry gets its stored result, also if the first attempt has deleted or renamed the resource.
+    """
+    if context.call.request_id not in context.node_ctx.state.results:
+        check_identity(context.call.request, context.node_ctx.state)

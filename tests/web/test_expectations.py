@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -22,8 +23,9 @@ from blixard.model.pool import PoolSpec
 from blixard.model.problem import Severity
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
-from blixard.model.vm import VmSpec
+from blixard.model.vm import VmSpec, WaitCondition
 from tests.support.notifications import WebhookServer
+from tests.support.programs.daemon import ROOT
 from tests.support.web.browser import Visit, navigate
 from tests.support.web.cluster import WebCluster, web_cluster
 from tests.support.web.dialogs import fill
@@ -561,3 +563,50 @@ def test_a_new_url_does_not_drop_the_headers(
     client.send_test_notification("keyed")
     assert server.requests[-1][1]["X-Key"] == "new"
     client.delete_notification_target("keyed")
+
+
+def use_vm(kind: str, step: Any, **fields: str) -> Case:
+    return Case(kind, "/vms/reused", [step], fields, {})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("case", "is_upgrading"),
+    [
+        (use_vm("vm.delete", (MORE, "Delete"), confirmation="reused"), False),
+        (use_vm("vm.start", "Start"), True),
+        (Case("vm.edit", "/edit-vm/reused", [], {"spec.vcpus": "2"}, {}), False),
+        (on_vms("vms.delete", "reused", "Delete", {"confirmation": "delete"}, {}), False),
+    ],
+    ids=kind_of,
+)
+def test_a_form_does_not_act_on_a_vm_that_took_the_name(
+    page: Page, cluster: WebCluster, case: Case, is_upgrading: bool
+) -> None:
+    def refuse_new_field(route: Route) -> None:
+        if "expect_uuid" in (route.request.post_data or ""):
+            error = {"code": "failed_precondition", "message": "new", "field": "expect_uuid"}
+            route.fulfill(status=400, json={"error": error})
+        else:
+            route.continue_()
+
+    client = cluster.client
+    create_vms(cluster, "reused", running=False)
+    if is_upgrading:
+        page.route("**/VmService/*", refuse_new_field)
+    form = open_case(page, case)
+    client.rename_vm("reused", f"was-{case.kind.replace('.', '-')}")
+    create_vms(cluster, "reused", running=False)
+    before = state_of(cluster)["vm/reused"]
+    form.locator("[data-confirm]").click()
+    expect(form).to_contain_text("another VM")
+    page.unroute("**/VmService/*")
+    assert state_of(cluster)["vm/reused"] == before
+    client.delete_vm("reused")
+    client.wait_vm("reused", [WaitCondition.ABSENT])
+
+
+def test_every_dialog_for_a_vm_or_volume_passes_its_uuid() -> None:
+    screens = "".join(path.read_text() for path in (ROOT / "blixard/web/screens").rglob("*.js"))
+    dialogs = re.findall(r'kind="((?:vm|volume|snapshot)\.[\w-]+)"\s+(\w+)', screens)
+    assert {kind for kind, following in dialogs if following != "uuid"} == {"volume.create"}

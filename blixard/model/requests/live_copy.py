@@ -11,6 +11,7 @@ class CancelLiveCopyRequest(Value, frozen=True):
     name: str = ""
     discard_writes: bool = False
     dry_run: bool = False
+    expect_uuid: str = ""
 
 
 class CancelLiveCopyReply(Value, frozen=True):

@@ -16,6 +16,7 @@ class RecreateVmDiskRequest(Value, frozen=True):
     volume: str = ""
     dry_run: bool = False
     firmware_state: bool = False
+    expect_uuid: str = ""
 
 
 class RecreateVmDiskReply(Value, frozen=True):

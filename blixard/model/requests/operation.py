@@ -24,6 +24,7 @@ class MigrateVmRequest(Value, frozen=True):
     offline: bool = False
     dry_run: bool = False
     mib_per_second: int = 0
+    expect_uuid: str = ""
 
 
 class MigrateVmReply(Value, frozen=True):

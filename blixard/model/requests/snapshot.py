@@ -17,12 +17,14 @@ class CreateVmSnapshotRequest(Value, frozen=True):
     description: str = ""
     dry_run: bool = False
     disk_only: bool = False
+    expect_uuid: str = ""
 
 
 class DeleteVmSnapshotRequest(Value, frozen=True):
     name: str = ""
     snapshot: str = ""
     dry_run: bool = False
+    expect_uuid: str = ""
 
 
 class RevertVmSnapshotRequest(Value, frozen=True):
@@ -32,6 +34,7 @@ class RevertVmSnapshotRequest(Value, frozen=True):
     snapshot: str = ""
     power: Power | None = None
     dry_run: bool = False
+    expect_uuid: str = ""
 
 
 class ListVmSnapshotsRequest(Value, frozen=True):

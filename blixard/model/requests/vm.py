@@ -93,6 +93,7 @@ class ApplyVmRequest(Value, frozen=True):
     allow_unprotected: bool = False
     first_boot_only: bool = False
     create_only: bool = False
+    expect_uuid: str = ""
 
 
 class ApplyVmReply(Value, frozen=True):
@@ -121,6 +122,7 @@ class RenameVmRequest(Value, frozen=True):
 
 class StartVmRequest(Value, frozen=True):
     name: str = ""
+    expect_uuid: str = ""
 
 
 class StartVmAloneRequest(Value, frozen=True):
@@ -135,14 +137,17 @@ class StopVmRequest(Value, frozen=True):
     name: str = ""
     force: bool = False
     timeout_seconds: int = 0
+    expect_uuid: str = ""
 
 
 class PauseVmRequest(Value, frozen=True):
     name: str = ""
+    expect_uuid: str = ""
 
 
 class ResumeVmRequest(Value, frozen=True):
     name: str = ""
+    expect_uuid: str = ""
 
 
 class RestartVmRequest(Value, frozen=True):
@@ -151,6 +156,7 @@ class RestartVmRequest(Value, frozen=True):
     name: str = ""
     force: bool = False
     timeout_seconds: int = 0
+    expect_uuid: str = ""
 
 
 class ResetVmRequest(Value, frozen=True):
@@ -162,6 +168,7 @@ class DeleteVmRequest(Value, frozen=True):
 
     name: str = ""
     force: bool = False
+    expect_uuid: str = ""
 
 
 class GetVmStatusRequest(Value, frozen=True):

@@ -25,6 +25,7 @@ class BackupVmRequest(Value, frozen=True):
     store: str = ""
     full: bool = False
     detach: bool = False
+    expect_uuid: str = ""
 
 
 class BackupVmProgress(Value, frozen=True):
@@ -179,6 +180,7 @@ class RestoreVmRequest(Value, frozen=True):
     discard_disks: bool = False
     new_identity: bool = False
     labels_from_backup: bool = False
+    expect_uuid: str = ""
 
 
 class RestoreVmProgress(Value, frozen=True):
@@ -217,6 +219,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
     pool: str = ""
     detach: bool = False
     firmware_state: bool = False
+    expect_uuid: str = ""
 
 
 class RestoreVmDiskProgress(Value, frozen=True):

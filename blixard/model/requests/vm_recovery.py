@@ -22,6 +22,7 @@ class RebuildVmRequest(Value, frozen=True):
     image: str = ""
     dry_run: bool = False
     assumed_disk_mib: int = 0
+    expect_uuid: str = ""
 
 
 class RebuildVmReply(Value, frozen=True):
@@ -58,6 +59,7 @@ class RecoverVmRequest(Value, frozen=True):
     old_disk: str = ""
     keep_disks: bool = False
     tenant: str = ""
+    expect_uuid: str = ""
 
 
 class RecoverVmReply(Value, frozen=True):

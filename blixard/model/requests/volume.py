@@ -39,6 +39,7 @@ class ApplyVolumeRequest(Value, frozen=True):
     node: str = ""
     create_only: bool = False
     expect_revision: int = 0
+    expect_uuid: str = ""
 
 
 class ApplyVolumeReply(Value, frozen=True):

@@ -1,4 +1,4 @@
-"""Checks what a change expects: a new resource (`create_only`), or a revision. Does no I/O.
+"""Checks what a change expects: a new resource (`create_only`), a UUID, or a revision. No I/O.
 
 The check runs on the state from which a command is built. The command carries the revision of that
 state, so a concurrent change causes a conflict, and the next attempt repeats the check.
@@ -20,7 +20,9 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.governing import ExtraAmounts, VmLimits
 from blixard.model.image import Placing
 from blixard.model.replicated.notifications import TargetRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.requests.policies import SetPolicyRequest, SetTenantQuotaRequest
+from blixard.model.volume import VolumeRecord
 from blixard.security import cedar
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
@@ -76,10 +78,36 @@ def target_revision(target: TargetRecord) -> int:
 
 def check_expectation(request: Any, state: ClusterState) -> None:
     """Raise ALREADY_EXISTS or CONFLICT if the resource is not as the request expects it."""
+    check_identity(request, state)
     if getattr(request, "create_only", False):
         _check_is_new(request, state)
     if getattr(request, "expect_revision", 0):
         _check_revision(request, state)
+
+
+def check_identity(request: Any, state: ClusterState) -> None:
+    """Raise CONFLICT unless the request's VM or volume has the UUID `expect_uuid`, if that is set.
+
+    A revision cannot tell two resources of the same name apart, because each starts a new count.
+    """
+    if not getattr(request, "expect_uuid", ""):
+        return
+    record: VmRecord | VolumeRecord | None
+    match request:
+        case r.ApplyVolumeRequest(name=name):
+            noun, record = "volume", state.volumes.get(name)
+        case r.ApplyVmRequest():
+            name = request.clone_of or request.spec.name
+            noun, record = "VM", state.vm(name) or state.vm(request.new_name)
+        case r.MigrateVmRequest(vm_name=name):
+            noun, record = "VM", state.vm(name)
+        case _:
+            noun, name, record = "VM", request.name, state.vm(request.name)
+    if record is None or record.uuid != request.expect_uuid:
+        message = f"{noun} {name} was deleted or renamed after it was read"
+        if record is not None and record.name == name:
+            message += f", and another {noun} has its name now"
+        raise BlixardError(Code.CONFLICT, message, field="expect_uuid")
 
 
 def _check_is_new(request: Any, state: ClusterState) -> None:

@@ -30,8 +30,8 @@ NEW_METHODS: frozenset[str] = frozenset(
 """The keys of the methods that the last release lacks. Emptied after each release."""
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.CreateTokenRequest: frozenset({"dry_run"}),
-    r.RecoverVmRequest: frozenset({"tenant"}),
-    r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup"}),
+    r.RecoverVmRequest: frozenset({"tenant", "expect_uuid"}),
+    r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup", "expect_uuid"}),
     VmSpec: frozenset(
         {
             *("allow_duplicate_addresses", "isolation", "allow_host_loopback"),
@@ -46,14 +46,29 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
     r.CreateVmRequest: frozenset({"allow_unprotected"}),
     r.UpdateVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
-    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only", "create_only"}),
+    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only", "create_only", "expect_uuid"}),
     SetOffsiteCopyRequest: frozenset({"allow_unencrypted", "create_only"}),
-    r.ApplyVolumeRequest: frozenset({"create_only", "expect_revision"}),
+    r.ApplyVolumeRequest: frozenset({"create_only", "expect_revision", "expect_uuid"}),
     r.SetBackupScheduleRequest: frozenset({"create_only"}),
     r.SetNotificationTargetRequest: frozenset({"create_only", "expect_revision"}),
     r.SetPlacementRulesRequest: frozenset({"expect_revision"}),
     r.SetVmRetentionRequest: frozenset({"expect_revision"}),
     SetPolicyRequest: frozenset({"create_only"}),
+    r.StartVmRequest: frozenset({"expect_uuid"}),
+    r.StopVmRequest: frozenset({"expect_uuid"}),
+    r.DeleteVmRequest: frozenset({"expect_uuid"}),
+    r.PauseVmRequest: frozenset({"expect_uuid"}),
+    r.ResumeVmRequest: frozenset({"expect_uuid"}),
+    r.RestartVmRequest: frozenset({"expect_uuid"}),
+    r.CancelLiveCopyRequest: frozenset({"expect_uuid"}),
+    r.RebuildVmRequest: frozenset({"expect_uuid"}),
+    r.RecreateVmDiskRequest: frozenset({"expect_uuid"}),
+    r.CreateVmSnapshotRequest: frozenset({"expect_uuid"}),
+    r.DeleteVmSnapshotRequest: frozenset({"expect_uuid"}),
+    r.RevertVmSnapshotRequest: frozenset({"expect_uuid"}),
+    r.BackupVmRequest: frozenset({"expect_uuid"}),
+    r.RestoreVmDiskRequest: frozenset({"expect_uuid"}),
+    r.MigrateVmRequest: frozenset({"expect_uuid"}),
 }
 """The fields that the last release lacks, for each type in a request. Emptied likewise."""
 

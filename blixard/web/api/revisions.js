@@ -1,6 +1,6 @@
 // Sends an update with the revision that it is based on, so that it cannot undo somebody else's change.
 import { canonical } from "../lib/diff.js";
-import { callToEnd } from "./client.js";
+import { call, callToEnd } from "./client.js";
 import { ApiError, asApiError } from "./errors.js";
 
 /** @typedef {Record<string, any>} Fields */
@@ -169,10 +169,35 @@ export class Edit {
 }
 
 /**
+ * Returns whether the VM or volume that a request names has this UUID.
+ * @param {Method} method
+ * @param {Fields} request
+ * @param {string} uuid
+ */
+async function hasUuid(method, request, uuid) {
+  const name = request.clone_of || request.spec?.name || request.vm_name || request.name;
+  if (method.startsWith("VolumeService/")) return (await call("VolumeService/GetVolume", { name })).volume?.uuid === uuid;
+  return (await call("VmService/GetVmStatus", { name })).vm?.uuid === uuid;
+}
+
+/**
  * Returns the function that sends a change: through the edit, or directly if the change edits no resource.
  * @param {Edit | undefined} edit
+ * @param {string} [uuid] the VM or volume that the change is meant for
  * @returns {Edit["send"]}
  */
-export function senderFor(edit) {
-  return edit ? edit.send.bind(edit) : callToEnd;
+export function senderFor(edit, uuid) {
+  const send = edit ? edit.send.bind(edit) : callToEnd;
+  if (!uuid) return send;
+  return async (method, request, options) => {
+    try {
+      return await send(method, { ...request, expect_uuid: uuid }, options);
+    } catch (thrown) {
+      const { code, field } = asApiError(thrown);
+      if (field !== "expect_uuid" || code === "conflict") throw thrown;
+      // The field is refused until an upgrade is finished, but VMs must be stopped and migrated in that time.
+      if (await hasUuid(method, request, uuid)) return send(method, request, options);
+      throw new ApiError({ code: "conflict", message: "The name now belongs to another VM or volume." });
+    }
+  };
 }

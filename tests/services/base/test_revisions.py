@@ -207,3 +207,35 @@ async def test_a_command_that_creates_a_policy_replaces_none(node: InProcessNode
     await node.propose(PutPolicy(policy=policy, before=None))
     await node.propose(PutPolicy(policy=replace(policy, text=f"\n{policy.text}"), before=None))
     assert node.state.policies["a"].text == policy.text
+
+
+BOUND_TO_UUID = [method for method in METHODS if "expect_uuid" in method.request.__struct_fields__]
+REQUIRED = {"name": "a", "vm_name": "a", "spec": VmSpec(name="a"), "snapshot": "s", "image": "tiny"}
+
+
+async def test_no_call_acts_on_the_successor_of_its_resource(node: InProcessNode) -> None:
+    await node.apply("a", image="tiny:1")
+    await node.call("VolumeService/ApplyVolume", r.ApplyVolumeRequest(name="a", size_mib=1))
+    for method in BOUND_TO_UUID:
+        build: Any = method.request
+        fields = {key: REQUIRED[key] for key in REQUIRED if key in build.__struct_fields__}
+        extra = {"volume": "v"} if method.name == "RestoreVmDisk" else {}
+        request = build(**fields, **extra, expect_uuid="former")
+        with pytest.raises(BlixardError, match="has its name now") as caught:
+            if method.name in {"BackupVm", "RestoreVm", "RestoreVmDisk"}:
+                await anext(node.stream(method.key, request))
+            else:
+                await node.call(method.key, request)
+        assert (caught.value.code, caught.value.field) == (Code.CONFLICT, "expect_uuid")
+
+
+async def test_a_deletion_with_a_uuid_can_be_retried(node: InProcessNode) -> None:
+    await node.apply("a", image="tiny:1")
+    await node.wait("a", WaitCondition.STOPPED)
+    (uuid,) = node.state.vms
+    request, key = r.DeleteVmRequest(name="a", expect_uuid=uuid), node.new_id()
+    await node.call("VmService/DeleteVm", request, request_id=key)
+    await node.wait("a", WaitCondition.ABSENT)
+    await node.call("VmService/DeleteVm", request, request_id=key)
+    with pytest.raises(BlixardError, match="was deleted or renamed"):
+        await node.call("VmService/ApplyVm", r.ApplyVmRequest(VM[0], expect_uuid=uuid))

@@ -1,5 +1,4 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { callToEnd } from "../../api/client.js";
 import { asApiError } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
 import { Edit, senderFor } from "../../api/revisions.js";
@@ -21,7 +20,7 @@ import { dryRunCall, TYPING_PAUSE_MS } from "./use-change.js";
 
 /** @import { AnyReply, ApiCall } from "./use-change.js" */
 /** @import { Revision } from "../../api/revisions.js" */
-/** @typedef {ApiCall & {name: string, dryRun: true | ApiCall, base?: Revision}} BulkItem */
+/** @typedef {ApiCall & {name: string, uuid: string, dryRun: true | ApiCall, base?: Revision}} BulkItem */
 /** @typedef {{status: "planned" | "unchanged" | "refused" | "done" | "failed", text: string}} Outcome */
 
 /** Leaves some of the browser's six connections for the rest of the page. */
@@ -69,7 +68,7 @@ async function plan(item, describe) {
   const { method, request } = /** @type {ApiCall} */ (dryRunCall(item));
   try {
     /** @type {AnyReply} */
-    const reply = await callToEnd(method, request);
+    const reply = await senderFor(undefined, item.uuid)(method, request);
     if (reply.changed === false || reply.operation === null) return { status: "unchanged", text: "Nothing to change" };
     return { status: "planned", text: [describe(reply), ...(reply.warnings ?? [])].join("\n") };
   } catch (error) {
@@ -82,8 +81,8 @@ async function plan(item, describe) {
  * @param {string} doneText
  * @returns {Promise<Outcome>}
  */
-function apply({ method, request, base }, doneText) {
-  const send = senderFor(base && new Edit(base));
+function apply({ method, request, base, uuid }, doneText) {
+  const send = senderFor(base && new Edit(base), uuid);
   return send(method, request).then(
     (/** @type {AnyReply} */ reply) => ({ status: "done", text: [doneText, ...(reply.warnings ?? [])].join("\n") }),
     (error) => ({ status: "failed", text: errorText(asApiError(error)) }),

@@ -26,12 +26,13 @@ import { awaitVmUpdate } from "./vm-update.js";
  * @property {Method} method
  * @property {object | null} request null while the form is incomplete
  * @property {Revision} [base] the resource that the form edits. Only the first value is used
+ * @property {string} [uuid] the existing VM or volume. The change fails if another one has taken its name
  * @property {boolean | ApiCall | null} [dryRun] true previews the request itself; otherwise the call that previews it
  * @property {(reply: AnyReply) => Children} [plan] shows the reply of the dry run, instead of `Plan`
  * @property {(reply: AnyReply) => string[]} [warnings] derives warnings from a reply that has no such field
  * @property {Children} [summary] says what will happen. It is shown above the plan
  * @property {Record<string, unknown>} [context] facts for the Ansible task and command that the request lacks
- * @property {(tools: {signal: AbortSignal, requestId: string, report: (progress: ProgressReport) => void}) => Promise<AnyReply>} [run]
+ * @property {(tools: {send: Edit["send"], signal: AbortSignal, requestId: string, report: (progress: ProgressReport) => void}) => Promise<AnyReply>} [run]
  *   makes the change, if a plain call is not enough. `signal` is aborted when the form closes
  * @property {boolean} [cancellable] aborting `run` cancels the work. Any other change continues without its form
  * @property {string | ((reply: AnyReply) => string)} [success] the text of the toast
@@ -149,7 +150,7 @@ function useRevealedError(failure, dryRunError) {
 export function useChange(options) {
   const { method, request, run, onDone } = options;
   const [edit] = useState(() => options.base && new Edit(options.base));
-  const send = senderFor(edit);
+  const send = senderFor(edit, options.uuid);
   const dryRun = useDryRun(dryRunCall(options), send);
   const key = JSON.stringify([method, request]);
   const [busy, setBusy] = useState(false);
@@ -184,7 +185,7 @@ export function useChange(options) {
     let reply;
     let hostError;
     try {
-      reply = await (run ? run({ signal, requestId, report: setProgress }) : send(method, request, { requestId }));
+      reply = await (run ? run({ send, signal, requestId, report: setProgress }) : send(method, request, { requestId }));
       if (method === "VmService/ApplyVm" && !run) ({ reply, hostError } = await awaitVmUpdate(request, reply));
     } catch (thrown) {
       const error = asApiError(thrown);

@@ -42,8 +42,9 @@ export function FailoverDialog({ node, onClose }) {
   const [items] = useState(() =>
     [...vms.values()]
       .filter((vm) => vm.node === node.name)
-      .map(({ name }) => ({
+      .map(({ name, uuid }) => ({
         name,
+        uuid,
         method: RECOVER,
         request: { name, from_node: node.name, host_is_off: true },
         dryRun: true,

@@ -1,7 +1,6 @@
 // The dialogs that take, restore, verify and delete backups. The backups screen uses them too.
 
-import { useState } from "preact/hooks";
-import { callToEnd } from "../../api/client.js";
+import { useRef, useState } from "preact/hooks";
 import { ApiError } from "../../api/errors.js";
 import { useCall } from "../../api/hooks.js";
 import { ChangeDialog, Checkbox, Facts, Segmented, SelectField, TextField } from "../../components/index.js";
@@ -25,7 +24,7 @@ const CONTINUES = "If you close this dialog, the work continues as an operation.
  * @returns {NonNullable<import("../../components/change/use-change.js").ChangeOptions["run"]>}
  */
 function withProgress(method, request, inspect) {
-  return ({ signal, requestId, report }) => {
+  return ({ send, signal, requestId, report }) => {
     /** @param {StreamItem} item */
     const onItem = (item) => {
       const { done_bytes = 0, total_bytes = 0 } = item;
@@ -37,7 +36,7 @@ function withProgress(method, request, inspect) {
       inspect?.(item);
     };
     report({ text: "Starting" });
-    return callToEnd(method, request, { signal, requestId, onItem: (item) => onItem(Object(item)) });
+    return send(method, request, { signal, requestId, onItem: (item) => onItem(Object(item)) });
   };
 }
 
@@ -56,8 +55,8 @@ function detached(method, request) {
   };
 }
 
-/** @param {{name: string, stores: Schema<"VmBackupStore">[], store: string, onClose: () => void}} props */
-export function TakeBackupDialog({ name, stores, store: initialStore, onClose }) {
+/** @param {{name: string, uuid: string, stores: Schema<"VmBackupStore">[], store: string, onClose: () => void}} props */
+export function TakeBackupDialog({ name, uuid, stores, store: initialStore, onClose }) {
   const [store, setStore] = useState(initialStore);
   const [full, setFull] = useState(false);
   const request = { name, store, full };
@@ -66,6 +65,7 @@ export function TakeBackupDialog({ name, stores, store: initialStore, onClose })
   return html`
     <${ChangeDialog}
       kind="backup.create"
+      uuid=${uuid}
       title="Back up ${name}"
       confirm="Back up"
       method="VmService/BackupVm"
@@ -113,6 +113,8 @@ const IDENTITIES = [
 /** @param {{backup: BackupChoice, initial?: {replace?: boolean, keepVolumes?: boolean, start?: boolean, newName?: string}, onClose: () => void}} props */
 export function RestoreDialog({ backup: { id, name, store, created_at_ms }, initial = {}, onClose }) {
   const existing = useVm(name);
+  const firstUuid = useRef(existing?.uuid);
+  firstUuid.current ??= existing?.uuid;
   const [mode, setMode] = useState(initial.replace ? "replace" : "new");
   const [pool, setPool] = useState("");
   const [newName, setNewName] = useState(initial.newName ?? (existing ? `${name}-restored` : name));
@@ -158,6 +160,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, init
   return html`
     <${ChangeDialog}
       kind="backup.restore"
+      uuid=${replace ? firstUuid.current : undefined}
       title="Restore ${name}${asOf(created_at_ms)}"
       confirm="Restore"
       danger=${replace}

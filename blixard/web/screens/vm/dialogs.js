@@ -45,7 +45,7 @@ export function useHostOptions(automatic, except) {
 }
 
 /** @param {VmDialogProps & {to?: string}} props */
-export function MigrateDialog({ vm: { name, node, state }, to = "", onClose }) {
+export function MigrateDialog({ vm: { name, uuid, node, state }, to = "", onClose }) {
   const [target, setTarget] = useState(to);
   const [offline, setOffline] = useState(false);
   const [force, setForce] = useState(false);
@@ -54,6 +54,7 @@ export function MigrateDialog({ vm: { name, node, state }, to = "", onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.migrate"
+      uuid=${uuid}
       title="Migrate ${name}"
       confirm="Migrate"
       method="VmService/MigrateVm"
@@ -105,7 +106,7 @@ function failoverPlan({ vm, recovery }) {
 }
 
 /** @param {VmDialogProps} props */
-export function FailoverDialog({ vm: { name, node, state, on_shared_pool }, onClose }) {
+export function FailoverDialog({ vm: { name, uuid, node, state, on_shared_pool }, onClose }) {
   const [target, setTarget] = useState("");
   const [hostIsOff, setHostIsOff] = useState(false);
   const [force, setForce] = useState(false);
@@ -117,6 +118,7 @@ export function FailoverDialog({ vm: { name, node, state, on_shared_pool }, onCl
   return html`
     <${ChangeDialog}
       kind="vm.failover"
+      uuid=${uuid}
       title="Fail over ${name}"
       confirm="Fail over"
       danger
@@ -147,7 +149,7 @@ export function FailoverDialog({ vm: { name, node, state, on_shared_pool }, onCl
 }
 
 /** @param {VmDialogProps & {snapshot?: string}} props */
-export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
+export function CloneDialog({ vm: { name, uuid, node }, snapshot = "", onClose }) {
   const [clone, setClone] = useState(`${name}-clone`);
   const [source, setSource] = useState(snapshot);
   const [pool, setPool] = useState("");
@@ -164,6 +166,7 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.clone"
+      uuid=${uuid}
       title="Clone ${name}"
       confirm="Clone"
       method="VmService/ApplyVm"
@@ -194,11 +197,12 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
 }
 
 /** @param {VmDialogProps} props */
-export function RenameDialog({ vm: { name }, onClose }) {
+export function RenameDialog({ vm: { name, uuid }, onClose }) {
   const [newName, setNewName] = useState(name);
   return html`
     <${ChangeDialog}
       kind="vm.rename"
+      uuid=${uuid}
       title="Rename ${name}"
       confirm="Rename"
       method="VmService/ApplyVm"
@@ -215,7 +219,7 @@ export function RenameDialog({ vm: { name }, onClose }) {
 }
 
 /** @param {VmDialogProps} props */
-export function DeleteDialog({ vm: { name, state }, onClose }) {
+export function DeleteDialog({ vm: { name, uuid, state }, onClose }) {
   const [force, setForce] = useState(false);
   const off = state === "stopped" || state === "failed";
   // DeleteVm refuses a running VM, whereas ApplyVm shuts the guest down first.
@@ -224,6 +228,7 @@ export function DeleteDialog({ vm: { name, state }, onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.delete"
+      uuid=${uuid}
       title="Delete ${name}"
       confirm="Delete"
       danger

@@ -30,8 +30,8 @@ function retryRequest(spec, pending) {
   return { spec: { name: spec.name, ...Object.fromEntries(values) }, update_mask: values.map(([key]) => key) };
 }
 
-/** @param {{name: string, spec: Schema<"VmSpec">, revision: number, tenant: string, pending: Schema<"PendingChange">[]}} props */
-function EditForm({ name, spec, revision, tenant, pending }) {
+/** @param {{name: string, uuid: string, spec: Schema<"VmSpec">, revision: number, tenant: string, pending: Schema<"PendingChange">[]}} props */
+function EditForm({ name, uuid, spec, revision, tenant, pending }) {
   // The comparison is with the spec that the user started from, so that a change by somebody else is not undone.
   const [before] = useState(spec);
   const [draft, setDraft] = useState(/** @type {Draft} */ (spec));
@@ -48,6 +48,7 @@ function EditForm({ name, spec, revision, tenant, pending }) {
     kind: "vm.edit",
     method: "VmService/ApplyVm",
     request,
+    uuid,
     base: { spec, revision },
     context: { before, account: userData ? firstBoot.account : undefined },
     dryRun: Boolean(request),
@@ -94,7 +95,7 @@ export default function EditVm({ params: { name } }) {
   /** @param {ReplyOf<"VmService/GetVmStatus">} reply */
   const form = ({ vm }) =>
     vm &&
-    html`<${EditForm} key=${vm.uuid} name=${name} spec=${vm.spec} revision=${vm.revision} tenant=${vm.tenant} pending=${vm.status.pending_changes} />`;
+    html`<${EditForm} key=${vm.uuid} name=${name} uuid=${vm.uuid} spec=${vm.spec} revision=${vm.revision} tenant=${vm.tenant} pending=${vm.status.pending_changes} />`;
   /** @param {ReplyOf<"VmService/ListAllowedActions">} reply */
   const content = ({ allowed }) =>
     allowed.includes("VmService/UpdateVm")

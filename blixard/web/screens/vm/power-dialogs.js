@@ -41,10 +41,11 @@ function useShutdown() {
 }
 
 /** @param {VmDialogProps} props */
-export function StartDialog({ vm: { name, node }, onClose }) {
+export function StartDialog({ vm: { name, uuid, node }, onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.start"
+      uuid=${uuid}
       title="Start ${name}"
       confirm="Start"
       method="VmService/StartVm"
@@ -58,11 +59,12 @@ export function StartDialog({ vm: { name, node }, onClose }) {
 }
 
 /** @param {VmDialogProps} props */
-export function StopDialog({ vm: { name }, onClose }) {
+export function StopDialog({ vm: { name, uuid }, onClose }) {
   const { fields, force, options } = useShutdown();
   return html`
     <${ChangeDialog}
       kind="vm.stop"
+      uuid=${uuid}
       title="Stop ${name}"
       confirm=${force ? "Power off" : "Stop"}
       danger=${force}
@@ -78,11 +80,12 @@ export function StopDialog({ vm: { name }, onClose }) {
 }
 
 /** @param {VmDialogProps} props */
-export function RestartDialog({ vm: { name }, onClose }) {
+export function RestartDialog({ vm: { name, uuid }, onClose }) {
   const { fields, force, options } = useShutdown();
   return html`
     <${ChangeDialog}
       kind="vm.restart"
+      uuid=${uuid}
       title="Restart ${name}"
       confirm="Restart"
       danger=${force}
@@ -98,10 +101,11 @@ export function RestartDialog({ vm: { name }, onClose }) {
 }
 
 /** @param {VmDialogProps} props */
-export function PauseDialog({ vm: { name }, onClose }) {
+export function PauseDialog({ vm: { name, uuid }, onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.pause"
+      uuid=${uuid}
       title="Pause ${name}"
       confirm="Pause"
       method="VmService/PauseVm"
@@ -115,10 +119,11 @@ export function PauseDialog({ vm: { name }, onClose }) {
 }
 
 /** @param {VmDialogProps} props */
-export function ResumeDialog({ vm: { name }, onClose }) {
+export function ResumeDialog({ vm: { name, uuid }, onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.resume"
+      uuid=${uuid}
       title="Resume ${name}"
       confirm="Resume"
       method="VmService/ResumeVm"

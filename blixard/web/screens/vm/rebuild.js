@@ -18,28 +18,28 @@ const STOP_WAIT_SECONDS = 600;
  */
 function rebuildRunning(request) {
   const { name } = request;
-  return async ({ report }) => {
+  return async ({ send, report }) => {
     report({ text: `Shutting ${name} down` });
-    await call("VmService/StopVm", { name });
+    await send("VmService/StopVm", { name });
     try {
       await call("VmService/WaitVm", { name, conditions: ["stopped"], timeout_seconds: STOP_WAIT_SECONDS });
-      return await call("VmService/RebuildVm", request);
+      return await send("VmService/RebuildVm", request);
     } finally {
       // After a refusal, the guest runs again from the disk that it had.
-      await call("VmService/StartVm", { name });
+      await send("VmService/StartVm", { name });
     }
   };
 }
 
 /** @param {{vm: Schema<"VmSummary">, onClose: () => void}} props */
-export function RebuildDialog({ vm: { name, state, image: current }, onClose }) {
+export function RebuildDialog({ vm: { name, uuid, state, image: current }, onClose }) {
   const [image, setImage] = useState("");
   const images = useCall("VmImageService/ListVmImages", {}).data?.images ?? [];
   const disks = images.filter(({ is_iso }) => !is_iso);
   const others = disks.map((other) => `${other.name}:${other.version}`).filter((key) => key !== current);
   const request = image ? { name, image } : null;
   const restarts = !["stopped", "stopping", "failed"].includes(state);
-  return html`<${ChangeDialog} kind="vm.rebuild" title=${`Rebuild ${name}`} confirm="Rebuild" danger dryRun
+  return html`<${ChangeDialog} kind="vm.rebuild" uuid=${uuid} title=${`Rebuild ${name}`} confirm="Rebuild" danger dryRun
     method="VmService/RebuildVm" request=${request} run=${request && restarts ? rebuildRunning(request) : undefined} typeToConfirm=${name}
     summary="The VM gets a new root disk, and keeps its addresses, volumes and backups. The former root disk becomes an old disk, to which the VM can return from its recovery points."
     success=${`Requested a new root disk for ${name}`} onClose=${onClose}>

@@ -50,7 +50,7 @@ function allowing(request, allowUnprotected) {
 }
 
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props */
-function ReplicationDialog({ vm: { spec, revision }, onClose }) {
+function ReplicationDialog({ vm: { spec, uuid, revision }, onClose }) {
   const before = settingsOf(spec);
   const [copies, setCopies] = useState(before.protect.copies || 1);
   const [interval, setIntervalSeconds] = useState(/** @type {number | null} */ (before.protect.every_seconds));
@@ -67,6 +67,7 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.replication"
+      uuid=${uuid}
       title="Replication of ${spec.name}"
       confirm="Save"
       danger=${copies === 0}
@@ -124,7 +125,7 @@ function ReplicationDialog({ vm: { spec, revision }, onClose }) {
 }
 
 /** @param {{vm: Schema<"Vm">, onClose: () => void}} props The VM is on a shared pool, and needs no replica. */
-function HighAvailabilityDialog({ vm: { spec, revision }, onClose }) {
+function HighAvailabilityDialog({ vm: { spec, uuid, revision }, onClose }) {
   const [allowUnprotected, setAllowUnprotected] = useState(false);
   const turnsOn = spec.ha !== "restart";
   const verb = turnsOn ? "Turn on" : "Turn off";
@@ -134,6 +135,7 @@ function HighAvailabilityDialog({ vm: { spec, revision }, onClose }) {
   return html`
     <${ChangeDialog}
       kind="vm.ha"
+      uuid=${uuid}
       title="${verb} high availability for ${spec.name}"
       confirm=${verb}
       method="VmService/ApplyVm"

@@ -41,6 +41,7 @@ function TakeSnapshotDialog({ vm, onClose }) {
   return html`
     <${ChangeDialog}
       kind="snapshot.create"
+      uuid=${vm.uuid}
       title="Take a snapshot of ${vm.name}"
       confirm="Take snapshot"
       method="VmService/CreateVmSnapshot"
@@ -58,13 +59,14 @@ function TakeSnapshotDialog({ vm, onClose }) {
 }
 
 /** @param {VmDialogProps & {snapshot: Snapshot}} props */
-function RevertDialog({ vm: { name }, snapshot, onClose }) {
+function RevertDialog({ vm: { name, uuid }, snapshot, onClose }) {
   const [power, setPower] = useState("");
   const later = (snapshot.later_volumes ?? []).join(", ");
   const unchanged = later && ` Volumes that were attached later keep their data: ${later}.`;
   return html`
     <${ChangeDialog}
       kind="snapshot.revert"
+      uuid=${uuid}
       title="Revert ${name} to ${snapshot.name}"
       confirm="Revert"
       danger
@@ -81,10 +83,11 @@ function RevertDialog({ vm: { name }, snapshot, onClose }) {
 }
 
 /** @param {VmDialogProps & {snapshot: Snapshot}} props */
-function DeleteSnapshotDialog({ vm: { name }, snapshot, onClose }) {
+function DeleteSnapshotDialog({ vm: { name, uuid }, snapshot, onClose }) {
   return html`
     <${ChangeDialog}
       kind="snapshot.delete"
+      uuid=${uuid}
       title="Delete the snapshot ${snapshot.name}"
       confirm="Delete"
       danger

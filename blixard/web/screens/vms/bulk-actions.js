@@ -30,8 +30,9 @@ const MAX_SELECTED = 500;
  * @param {{force?: boolean}} [options]
  */
 function powerItems(vms, method, state, options = {}) {
-  return vms.map(({ name }) => ({
+  return vms.map(({ name, uuid }) => ({
     name,
+    uuid,
     method,
     request: { name, ...options },
     dryRun: { method: "VmService/ApplyVm", request: { spec: { name }, state, ...options } },
@@ -98,8 +99,9 @@ function RestartDialog({ vms, ...props }) {
 function MigrateDialog({ vms, ...props }) {
   const [target, setTarget] = useState("");
   const options = [{ value: "", label: "Best host for each VM" }, ...[...useNodes().keys()].sort(compareNames)];
-  const items = vms.map(({ name }) => ({
+  const items = vms.map(({ name, uuid }) => ({
     name,
+    uuid,
     method: "VmService/MigrateVm",
     request: { vm_name: name, target_node_id: target },
     dryRun: true,
@@ -135,6 +137,7 @@ function LabelDialog({ vms, ...props }) {
     const labels = remove ? others : { ...before, [key.trim()]: value };
     return {
       name,
+      uuid: selected.uuid,
       method: "VmService/ApplyVm",
       request: { spec: { name, labels }, update_mask: ["labels"], state: "present" },
       context: { before: { labels: before } },
@@ -164,8 +167,9 @@ function LabelDialog({ vms, ...props }) {
 /** @param {Props} props */
 function DeleteDialog({ vms, ...props }) {
   const [force, setForce] = useState(false);
-  const items = vms.map(({ name }) => ({
+  const items = vms.map(({ name, uuid }) => ({
     name,
+    uuid,
     method: "VmService/ApplyVm",
     request: { spec: { name }, state: "absent", force },
     dryRun: true,

@@ -188,7 +188,7 @@ function baseOf(volume, ...fields) {
 function ResizeDialog({ volume, onClose }) {
   const [gib, setGib] = useState(Math.floor(volume.size_mib / 1024) + 1);
   const request = gib ? { name: volume.name, size_mib: Math.ceil(gib * 1024) } : null;
-  return html`<${ChangeDialog} kind="volume.resize" title=${`Grow ${volume.name}`} confirm="Grow" dryRun method=${APPLY}
+  return html`<${ChangeDialog} kind="volume.resize" uuid=${volume.uuid} title=${`Grow ${volume.name}`} confirm="Grow" dryRun method=${APPLY}
     request=${request} base=${baseOf(volume, "size_mib")} success=${`Growing ${volume.name}`} onClose=${onClose}>
     <${NumberField} label="New size" name="size_mib" unit="GiB" min=${0} step="any" required value=${gib} onChange=${setGib}
       hint=${`The volume has ${mib(volume.size_mib)}, and cannot shrink. Grow the guest's file system afterwards.`} />
@@ -199,7 +199,7 @@ function ResizeDialog({ volume, onClose }) {
 function MoveDialog({ volume, onClose }) {
   const [pool, setPool] = useState(volume.pool);
   const request = pool === volume.pool ? null : { name: volume.name, pool: pool || "default" };
-  return html`<${ChangeDialog} kind="volume.move" title=${`Move ${volume.name}`} confirm="Move" dryRun method=${APPLY}
+  return html`<${ChangeDialog} kind="volume.move" uuid=${volume.uuid} title=${`Move ${volume.name}`} confirm="Move" dryRun method=${APPLY}
     request=${request} base=${baseOf(volume, "pool")} success=${`Moving ${volume.name}`} onClose=${onClose}>
     <p>The volume moves to another storage pool in the background, also while a guest uses it.</p>
     <${PoolField} name="pool" value=${pool} onChange=${setPool} />
@@ -211,7 +211,7 @@ function HostDialog({ volume, onClose }) {
   const { name } = volume;
   const [node, setNode] = useState("");
   const hosts = useHostOptions("Choose a host");
-  return html`<${ChangeDialog} kind="volume.move" title=${`Move ${name} to another host`} confirm="Move" dryRun method=${APPLY}
+  return html`<${ChangeDialog} kind="volume.move" uuid=${volume.uuid} title=${`Move ${name} to another host`} confirm="Move" dryRun method=${APPLY}
     request=${node ? { name, node } : null} base=${baseOf(volume, "node", "target_node")} success=${`Moving ${name}`} onClose=${onClose}>
     <p>The volume is copied in the background. A volume also moves automatically to the host of the VM that attaches it.</p>
     <${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />
@@ -222,7 +222,7 @@ function HostDialog({ volume, onClose }) {
 function ProtectionDialog({ volume, onClose }) {
   const { name, deletion_protection: isProtected } = volume;
   const position = isProtected ? "off" : "on";
-  return html`<${ChangeDialog} kind="volume.protect" title=${`Deletion protection of ${name}`} confirm=${`Turn ${position}`}
+  return html`<${ChangeDialog} kind="volume.protect" uuid=${volume.uuid} title=${`Deletion protection of ${name}`} confirm=${`Turn ${position}`}
     dryRun method=${APPLY} request=${{ name, deletion_protection: isProtected ? "disabled" : "enabled" }}
     base=${baseOf(volume, "deletion_protection")}
     success=${`Turned the deletion protection of ${name} ${position}`} onClose=${onClose}>
@@ -232,7 +232,7 @@ function ProtectionDialog({ volume, onClose }) {
 
 /** @param {VolumeDialogProps} props */
 export function DeleteDialog({ volume, onClose }) {
-  return html`<${ChangeDialog} kind="volume.delete" title=${`Delete ${volume.name}`} confirm="Delete" danger dryRun
+  return html`<${ChangeDialog} kind="volume.delete" uuid=${volume.uuid} title=${`Delete ${volume.name}`} confirm="Delete" danger dryRun
     method=${APPLY} request=${{ name: volume.name, absent: true }} typeToConfirm=${volume.name}
     success=${`Deleted the volume ${volume.name}`} onClose=${onClose}>
     <p>The volume's data will be lost permanently.</p>
