@@ -25,12 +25,15 @@ LABELS = """async (texts) => {
 WITHOUT_BUTTON = {
     r"(vm|volume) update ": "one of several steps around a restore",
     r"vm backup init \S+ --take-over": "the usual remedy is to shut the site down instead",
+    r"policy delete ": "an unusable policy makes the nodes refuse every call from a browser",
 }
 
 
 def test_each_advised_change_has_a_button(ui: Ui) -> None:
     remedies = {problem.remedy for *_, steps in CASES for problem in after(*steps).problems()}
-    commands = sorted({shlex.join(words) for text in remedies for words in advised_commands(text)})
+    # The user confirms an option such as --host-is-off in the dialog, so no button presets it.
+    bare = (re.sub(r" \(add [^)]*\)", "", text) for text in remedies)
+    commands = sorted({shlex.join(words) for text in bare for words in advised_commands(text)})
     # A change without a button also suppresses the next step's button. A query does not.
     texts = [f"run 'blixard {command}' and 'blixard vm start a'" for command in commands]
     labels = dict(zip(commands, ui.open().evaluate(LABELS, texts), strict=True))
