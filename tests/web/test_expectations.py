@@ -610,3 +610,13 @@ def test_every_dialog_for_a_vm_or_volume_passes_its_uuid() -> None:
     screens = "".join(path.read_text() for path in (ROOT / "blixard/web/screens").rglob("*.js"))
     dialogs = re.findall(r'kind="((?:vm|volume|snapshot)\.[\w-]+)"\s+(\w+)', screens)
     assert {kind for kind, following in dialogs if following != "uuid"} == {"volume.create"}
+
+
+@pytest.mark.long
+def test_the_plan_of_an_interval_schedule_names_its_first_backups(page: Page) -> None:
+    fields = {"spec.name": "new", "spec.selection": "vms", "spec.vms": "old"}
+    case = Case("schedule.create", "/backups/schedules", ["Create schedule"], fields, {})
+    form = open_case(page, case)
+    expect(form).not_to_contain_text("At once")
+    form.locator('[name="spec.timing"][value="every"]').check()
+    expect(form).to_contain_text("At once for 1 VM, then in")

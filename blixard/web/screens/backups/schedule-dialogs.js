@@ -80,10 +80,12 @@ function specOf(form) {
 function schedulePlan({ changed, schedule }) {
   if (!changed || !schedule) return html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`;
   const names = schedule.vms.map((vm) => vm.name);
+  const due = schedule.vms.filter((vm) => vm.state === "due").length;
+  const atOnce = due > 0 && `At once for ${count(due, "VM")}, then `;
   const items = [
     ["Backs up", names.length && names.length <= MAX_NAMED ? names.join(", ") : count(names.length, "VM")],
     ["When", describeTimes(schedule.spec)],
-    ["Next run", !schedule.next_at_ms ? "None while paused" : html`<${Time} ms=${schedule.next_at_ms} />`],
+    ["Next run", !schedule.next_at_ms ? "None while paused" : html`<span>${atOnce}<${Time} ms=${schedule.next_at_ms} /></span>`],
     ["Keeps", capitalize(describeRetention(schedule.spec))],
     schedule.spec.drill && ["Drills", `Every ${duration(schedule.spec.drill.every_seconds)}`],
   ];
