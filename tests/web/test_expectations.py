@@ -620,3 +620,14 @@ def test_the_plan_of_an_interval_schedule_names_its_first_backups(page: Page) ->
     expect(form).not_to_contain_text("At once")
     form.locator('[name="spec.timing"][value="every"]').check()
     expect(form).to_contain_text("At once for 1 VM, then in")
+
+
+@pytest.mark.long
+def test_a_refused_plan_can_be_checked_again(page: Page, cluster: WebCluster) -> None:
+    cluster.client.set_quota("tight", Amounts(disk_mib=1))
+    fields = {"name": "large", "tenant": "tight"}
+    form = fill_case(page, Case("volume.create", "/volumes", ["Create volume"], fields, {}))
+    expect(form.locator("[data-confirm]")).to_be_disabled()
+    cluster.client.set_quota("tight", Amounts())
+    form.get_by_role("button", name="Check again").click()
+    expect(form.locator("[data-confirm]")).to_be_enabled()

@@ -120,7 +120,8 @@ export function BulkChangeDialog(props) {
   // The confirmed items are kept, because the caller's items may follow the changes that they cause.
   const [confirmed, setConfirmed] = useState(/** @type {BulkItem[] | null} */ (null));
   const items = confirmed ?? props.items ?? [];
-  const key = JSON.stringify(items);
+  const [attempt, setAttempt] = useState(0);
+  const key = JSON.stringify([items, attempt]);
   const open = useRef(new AbortController());
   useEffect(() => () => open.current.abort(), []);
 
@@ -143,6 +144,7 @@ export function BulkChangeDialog(props) {
   const outcomes = plans.key === key ? plans.outcomes : new Map();
   const planning = outcomes.size < items.length;
   const planned = items.filter((item) => outcomes.get(item.name)?.status === "planned");
+  const hasRefusals = [...outcomes.values()].some(({ status }) => status === "refused");
   const obstacle =
     (planning && "Waiting for the plan.") ||
     (!planned.length && "The plan changes no VM.") ||
@@ -207,6 +209,7 @@ export function BulkChangeDialog(props) {
                 ? html`<div class="plan-table"><${Table} label="Selected VMs" columns=${columns} rows=${items} /></div>`
                 : html`<p class="muted">Complete the form to see the plan.</p>`
             }
+            ${hasRefusals && !confirmed && html`<div><${Button} small onClick=${() => setAttempt(attempt + 1)}>Check again<//></div>`}
           <//>
           ${typeToConfirm && !confirmed && html`<${TextField} label=${`Type ${typeToConfirm} to confirm`} name="confirmation" value=${typed} onChange=${setTyped} />`}
         </div>

@@ -59,7 +59,8 @@ export function ChangePlan({ change }) {
   }
   const { summary, request, plan } = options;
   const warnings = change.warnings.map((message) => html`<${Notice} tone="warn">${errorText({ message })}<//>`);
-  const retry = dryRun.error?.transient && html`<${Button} small onClick=${dryRun.retry}>Try again<//>`;
+  // The cause of a refusal, such as a quota, can be removed elsewhere while the form is open.
+  const retry = html`<${Button} small onClick=${dryRun.retry}>${dryRun.error?.transient ? "Try again" : "Check again"}<//>`;
   return html`
     ${
       (summary || options.dryRun) &&
