@@ -22,7 +22,10 @@ def _one_of(known: frozenset[str]) -> Rule:
 
     def check(value: str, field: str) -> None:
         if value and value not in known:
-            suggestions = get_close_matches(value, known, n=1) or sorted(known)[:1]
+            # A command such as delete_vm finds only the daemons' own changes, so prefer DeleteVm.
+            names = {name.lower().replace("_", ""): name for name in sorted(known, reverse=True)}
+            closest = get_close_matches(value.lower().replace("_", ""), names, n=1)
+            suggestions = [names[key] for key in closest] or sorted(known)[:1]
             raise invalid(
                 field,
                 f"{v.shown(value)} never occurs in the audit log: a valid example is "

@@ -119,6 +119,7 @@ class VmEventFilter:
     """
 
     def __init__(self, name: str, renames: Sequence[AuditEvent]) -> None:
+        name = name.removeprefix(_VM_PREFIX)  # as a record shows it
         steps = [
             (event, event.resource.removeprefix(_VM_PREFIX), new)
             for event in renames

@@ -73,3 +73,14 @@ async def test_guest_command_that_never_ran_is_not_ok(node: InProcessNode) -> No
     found = await events(node, method="ExecInVm")
     assert [event.code for event in found] == ["attempted", caught.value.code.value]
     assert await events(node, method="ExecInVm", result="refused") == found[1:]
+
+
+@pytest.mark.parametrize("typed", ["delete", "deletevm", "delete-vm"])
+async def test_an_unknown_action_suggests_the_method(node: InProcessNode, typed: str) -> None:
+    with pytest.raises(BlixardError, match=r"a valid example is DeleteVm$"):
+        await events(node, method=typed)
+
+
+async def test_the_vm_filter_accepts_a_resource_name(node: InProcessNode) -> None:
+    await node.apply(image="tiny")
+    assert {event.resource for event in await events(node, vm="vm/web1")} == {"vm/web1"}
