@@ -20,6 +20,9 @@ CALLER_MAX = 128
 ATTEMPTED = "attempted"
 """The result of a call that is recorded before it acts. A second record has the outcome."""
 
+DRY_RUN = "dry run"
+"""The entry in `fields` that marks a denied call which asked only for a plan."""
+
 
 class FieldChange(Value, frozen=True):
     """A setting's old and new value, as text or JSON. Long values are cut, and secrets hidden."""

@@ -73,3 +73,18 @@ def test_a_call_that_failed_is_not_ok(ui: Ui, cluster: WebCluster) -> None:
     for action in ("ExecInVm", "SendTestNotification"):
         newest = records(page).filter(has_text=action).first
         expect(newest.locator(".badge.tone-danger")).to_be_visible()
+
+
+def test_a_denied_dry_run_is_marked(ui: Ui, cluster: WebCluster) -> None:
+    token = cluster.client.create_token("planner", Role.VIEWER)
+    page = ui.open("/audit?principal=planner", user="auditor")
+    for dry_run in (True, False):
+        reply = page.request.post(
+            f"{cluster.origin()}/v1/VolumeService/ApplyVolume",
+            headers={"Authorization": f"Bearer {token}"},
+            data={"name": "planned", "size_mib": 1, "dry_run": dry_run},
+        )
+        assert reply.status == 403
+    page.get_by_role("button", name="Refresh").click()
+    expect(records(page)).to_have_count(2)
+    expect(records(page).filter(has_text="(dry run)")).to_have_count(1)

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
-from blixard.model.audit import CHANGES, DENIED, UNAUTHENTICATED_PRINCIPAL, AuditEvent
+from blixard.model.audit import CHANGES, DENIED, DRY_RUN, UNAUTHENTICATED_PRINCIPAL, AuditEvent
 from blixard.model.audit_actions import RENAME_VM, actions_of
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import ImageRecord, VmRecord
@@ -310,6 +310,7 @@ def _denial_event(
         caller=call.caller if validate.is_caller(call.caller) else "",
         method=call.method.key,
         resource=resource,
+        fields=(DRY_RUN,) if getattr(call.request, "dry_run", False) else (),
         code=code.value,
         node=node_ctx.node,
         tenant=tenant,

@@ -18,9 +18,9 @@ export function actionsOf({ method, actions }) {
 }
 
 /** @param {AuditEvent} event */
-export function resultBadge({ code, count }) {
+export function resultBadge({ code, count, fields }) {
   const tone = code === "ok" ? "ok" : code === "attempted" ? "neutral" : "danger";
-  return html`<${Badge} tone=${tone}>${code === "ok" ? "OK" : words(code)}${count > 1 ? ` × ${count}` : ""}<//>`;
+  return html`<${Badge} tone=${tone}>${code === "ok" ? "OK" : words(code)}${fields.includes("dry run") ? " (dry run)" : ""}${count > 1 ? ` × ${count}` : ""}<//>`;
 }
 
 /** @param {AuditEvent} event */
