@@ -475,6 +475,8 @@ def test_a_taken_name_changes_nothing(
     (key,) = case.expected
     before = state_of(cluster)[key]
     form = fill_case(page, with_webhook(case, server))
+    if case.kind in {"quota.set", "policy.set"}:  # These methods have no dry run that refuses.
+        expect(form.locator("[data-confirm]")).to_be_disabled()
     if form.locator("[data-confirm]").is_enabled():
         form.locator("[data-confirm]").click()
     expect(form.get_by_role("alert").filter(has_text="already").first).to_be_in_viewport()

@@ -33,7 +33,7 @@ export function Policies() {
   const result = useCall("PolicyService/ListPolicies", {}, { refresh: useChanges("policies") });
   const policies = result.data?.policies ?? [];
   const own = policies.filter((policy) => !policy.built_in);
-  const add = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(SetDialog, {})}>Add policy<//>`;
+  const add = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(SetDialog, { policies })}>Add policy<//>`;
   const body = () => html`
     <${Card} title="Your policies" actions=${add}
       subtitle="Written in Cedar. A permit grants access that no role grants, and a forbid overrides every permit.">
@@ -76,16 +76,18 @@ function OwnPolicy({ policy }) {
   </div>`;
 }
 
-/** @param {{policy?: Policy, onClose: () => void}} props Without `policy`, the user names it. */
-function SetDialog({ policy, onClose }) {
+/** @param {{policy?: Policy, policies?: Policy[], onClose: () => void}} props Without `policy`, the user names it. */
+function SetDialog({ policy, policies = [], onClose }) {
   const [name, setName] = useState(policy?.name ?? "");
   const [text, setText] = useState(policy?.text ?? "");
-  const summary = text && html`<${Check} text=${text} replaced=${policy} />`;
+  const isTaken = policies.some((other) => other.name === name);
+  const summary = text && !isTaken && html`<${Check} text=${text} replaced=${policy} />`;
   return html`<${ChangeDialog} kind="policy.set" title=${policy ? `Edit the policy ${name}` : "Add a policy"} confirm="Save"
-    method=${SET} request=${name && text ? { name, text, create_only: !policy } : null} summary=${summary}
+    method=${SET} request=${name && text && !isTaken ? { name, text, create_only: !policy } : null} summary=${summary}
     base=${policy && { spec: { text: policy.text }, revision: policy.revision }}
     success=${`Saved the policy ${name}`} onClose=${onClose}>
-    ${!policy && html`<${TextField} label="Name" name="name" required value=${name} onChange=${setName} />`}
+    ${!policy && html`<${TextField} label="Name" name="name" required value=${name} onChange=${setName}
+      error=${isTaken && `The policy ${name} already exists.`} />`}
     <${TextArea} label="Cedar text" name="text" mono required rows=${8} placeholder=${EXAMPLE} value=${text} onChange=${setText} />
   <//>`;
 }

@@ -155,6 +155,7 @@ function SetDialog({ quota, quotas = [], onClose }) {
   // A new quota starts from the default quota, if that applies to the tenant.
   const withoutQuota = quotas.filter((other) => !other.own);
   const known = quota ?? withoutQuota.find((other) => other.tenant === tenant);
+  const isTaken = quotas.some((other) => other.own && other.tenant === tenant);
   const before = { ...NO_LIMITS, ...NO_EXTRA_LIMITS, ...known?.limits, ...known?.extra_limits };
   const after = { ...before, ...changes };
   /** @param {{key: keyof typeof after}[]} resources */
@@ -178,13 +179,14 @@ function SetDialog({ quota, quotas = [], onClose }) {
       placeholder="No limit" value=${after[key] / scale || null} onChange=${change} />`;
   };
   return html`<${ChangeDialog} kind="quota.set" title=${quota ? `Set the quota of ${tenantName(tenant)}` : "Set a quota"}
-    confirm="Save" method=${SET} request=${tenant ? request : null}
+    confirm="Save" method=${SET} request=${tenant && !isTaken ? request : null}
     base=${quota && quotaBase(quota)}
-    summary=${html`<${Diff} before=${describeLimits(before) + describeVmLimits({ ...known?.vm_limits })} after=${describeLimits(after) + describeVmLimits(perVm)} />`}
+    summary=${!isTaken && html`<${Diff} before=${describeLimits(before) + describeVmLimits({ ...known?.vm_limits })} after=${describeLimits(after) + describeVmLimits(perVm)} />`}
     success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
     ${
       !quota &&
       html`<${TextField} label="Tenant" name="tenant" required value=${tenant} onChange=${setTenant} suggestions=${withoutQuota.map((other) => other.tenant)}
+        error=${isTaken && `The quota of ${tenant} already exists. To change it, use the menu in its row.`}
         hint="* sets the quota of all tenants that have none of their own. To change an existing quota, use the menu in its row." />`
     }
     <div class="form-row">${RESOURCES.filter((resource) => !resource.isSize).map(field)}</div>
