@@ -633,3 +633,17 @@ def test_a_refused_plan_can_be_checked_again(page: Page, cluster: WebCluster) ->
     cluster.client.set_quota("tight", Amounts())
     form.get_by_role("button", name="Check again").click()
     expect(form.locator("[data-confirm]")).to_be_enabled()
+
+
+@pytest.mark.long
+def test_escape_asks_before_it_discards_a_new_token(page: Page) -> None:
+    case = Case("token.create", "/access/tokens", ["Create token"], {"name": "kept"}, {})
+    open_case(page, case).locator("[data-confirm]").click()
+    expect(page.get_by_text("Copy the token now")).to_be_visible()
+    page.evaluate("() => { window.confirm = (text) => !(window.asked = text); }")
+    page.keyboard.press("Escape")
+    assert "cannot be shown again" in page.evaluate("window.asked")
+    expect(page.get_by_text("Copy the token now")).to_be_visible()
+    page.get_by_role("button", name="Done").click()
+    expect(page.get_by_text("Copy the token now")).to_have_count(0)
+    page.reload()

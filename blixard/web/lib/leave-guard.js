@@ -36,11 +36,13 @@ export function holdTab() {
  * @param {string | false} [state.running] the name of the work that leaving would cancel
  * @param {boolean} [state.submitted] the fields have nothing left to save
  * @param {boolean} [state.changed] the form has changes, even if no field has received input
+ * @param {string} [state.loss] the question to ask in any case, because leaving loses something other than input
  */
-export function useLeaveGuard({ running, submitted, changed }) {
+export function useLeaveGuard({ running, submitted, changed, loss }) {
   // This is not state, because drawing a checkbox between its "input" and "change" events would undo the click.
   const hasInput = useRef(false);
   const question = () => {
+    if (loss) return loss;
     if (running) return `“${running}” has not finished, and stops if you leave. Leave anyway?`;
     return (changed || hasInput.current) && !submitted ? DISCARD_INPUT : "";
   };

@@ -21,6 +21,7 @@ import {
 } from "../../components/index.js";
 import { words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { useLeaveGuard } from "../../lib/leave-guard.js";
 import { useChanges } from "../../store/cluster.js";
 import { useIdentity } from "../../store/session.js";
 import { mintToken } from "./mint.js";
@@ -150,7 +151,8 @@ function CreateDialog({ onClose }) {
 
 /** @param {{name: string, text: string, onClose: () => void}} props */
 function SecretDialog({ name, text, onClose }) {
-  return html`<${Dialog} title=${`Created the token ${name}`} onClose=${onClose}
+  const guard = useLeaveGuard({ loss: "The token cannot be shown again. Close it?" });
+  return html`<${Dialog} title=${`Created the token ${name}`} guard=${guard} onClose=${onClose}
     footer=${html`<${Button} kind="primary" onClick=${onClose}>Done<//>`}>
     <${Notice} tone="warn" title="Copy the token now">The cluster stores only its hash, and cannot show the token again.<//>
     <${CopyBlock} label="Token" text=${text} />
