@@ -33,6 +33,12 @@ def test_a_token_works_until_it_is_replaced_or_revoked(task: Task, remote: Task)
     remote("vm_info", fails=True, token=second["secret"])
 
 
+def test_a_token_for_a_new_tenant_has_a_warning(task: Task) -> None:
+    for check in (True, False):
+        result = task("token", check=check, name="typo", role="viewer", tenants=["bleu"])
+        assert "tenant bleu is new" in str(result["warnings"])
+
+
 def test_token_diff_shows_the_lifetime(task: Task) -> None:
     token = partial(task, "token", name="timed", role="viewer", ttl="36h")
     planned = token(check=True)["diff"]["after"]

@@ -37,25 +37,38 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
             client.call(REVOKE, {"id": old["id"]})
         return _result(params, old, None, check_mode)
     wanted = _desired_token(params, old)
-    request = dict(wanted, ttl_seconds=seconds("ttl", params["ttl"]) if params["ttl"] else _lifetime(old))
+    request = dict(
+        wanted, ttl_seconds=seconds("ttl", params["ttl"]) if params["ttl"] else _lifetime(old)
+    )
     if old and not _must_replace(params, old, wanted):
         return _result(params, old, old, check_mode)
     if not params["dest"] and not no_log:
         message = "the new secret would be logged: set no_log: true on the task, or write it to a file with dest"
         raise ApiError("invalid_argument", message)
     if check_mode:
-        if wanted["delegated"] and wanted["role"] not in _DELEGATED_ROLES:  # the method has no dry run
+        if (
+            wanted["delegated"] and wanted["role"] not in _DELEGATED_ROLES
+        ):  # an older node has no dry run
             message = f"a delegated token requires role {' or '.join(_DELEGATED_ROLES)}"
             raise ApiError("invalid_argument", message, field="role")
         planned = dict(wanted, id="", created_at_ms=0, expires_at_ms=0, revoked=False)
-        return _result(params, old, planned, check_mode, request["ttl_seconds"])
+        result = _result(params, old, planned, check_mode, request["ttl_seconds"])
+        return dict(result, warnings=_planned_warnings(client, request))
     if not params["dest"]:
-        new, secret = _create(client, request, old)
-        return dict(_result(params, old, new, check_mode), secret=secret)
-    with atomic_write(params["dest"]) as file:  # open the file first, so that a new token's secret cannot be lost
-        new, secret = _create(client, request, old)
+        reply, secret = _create(client, request, old)
+        return dict(
+            _result(params, old, reply["token"], check_mode),
+            secret=secret,
+            warnings=reply.get("warnings", []),
+        )
+    with atomic_write(
+        params["dest"]
+    ) as file:  # open the file first, so that a new token's secret cannot be lost
+        reply, secret = _create(client, request, old)
         file.write(f"{secret}\n".encode())
-    return _result(params, old, new, check_mode)
+    return dict(
+        _result(params, old, reply["token"], check_mode), warnings=reply.get("warnings", [])
+    )
 
 
 def info(client: Client, params: dict) -> dict:
@@ -77,13 +90,19 @@ def _end_session(client: Client, session_id: str, tenants: list | None, check_mo
     if old and not check_mode:
         client.call(REVOKE, {"id": session_id})
     before = old and {key: old[key] for key in ("name", "role", "tenants")}
-    return dict(change_result(f"session {session_id}", before, None, check_mode), token=None, secret=None)
+    return dict(
+        change_result(f"session {session_id}", before, None, check_mode), token=None, secret=None
+    )
 
 
 def _require_tenants(token: dict | None, tenants: list | None) -> None:
     """Refuse to revoke a token that has none of the task's tenants. A token's tenants never change."""
     if token and tenants and set(tenants).isdisjoint(token["tenants"]):
-        fact = f"belongs to tenant {', '.join(token['tenants'])}" if token["tenants"] else "serves all tenants"
+        fact = (
+            f"belongs to tenant {', '.join(token['tenants'])}"
+            if token["tenants"]
+            else "serves all tenants"
+        )
         message = f"token {token['name']} {fact}: check the name and the tenants"
         raise ApiError("failed_precondition", message, field="tenants")
 
@@ -104,7 +123,11 @@ def _desired_token(params: dict, old: dict | None) -> dict:
 
 def _lifetime(token: dict | None) -> int:
     """Return a token's lifetime in seconds, or 0 if there is no token or it never expires."""
-    return (token["expires_at_ms"] - token["created_at_ms"]) // 1000 if token and token["expires_at_ms"] else 0
+    return (
+        (token["expires_at_ms"] - token["created_at_ms"]) // 1000
+        if token and token["expires_at_ms"]
+        else 0
+    )
 
 
 def _must_replace(params: dict, old: dict, wanted: dict) -> bool:
@@ -134,13 +157,30 @@ def _begins_with(path: str, prefix: bytes) -> bool:
     except FileNotFoundError:
         return False
     except OSError as error:
-        raise ApiError("invalid_argument", f"cannot read {path}: {error.strerror}", field="dest") from error
+        raise ApiError(
+            "invalid_argument", f"cannot read {path}: {error.strerror}", field="dest"
+        ) from error
+
+
+def _planned_warnings(client: Client, request: dict) -> list[str]:
+    """Return the warnings of a dry run. There is none for a replacement, or before an upgrade is finished."""
+    request = dict(
+        request, id=secrets.token_hex(6), secret_sha256=secrets.token_hex(32), dry_run=True
+    )
+    try:
+        return client.call(CREATE, request)["warnings"]
+    except ApiError as error:
+        if error.field == "dry_run" or (error.code, error.field) == ("already_exists", "name"):
+            return []
+        raise
 
 
 def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]:
-    """Create a token. Return its record and the bearer string that clients present."""
+    """Create a token. Return the reply and the bearer string that clients present."""
     secret = secrets.token_urlsafe(32)
-    request = dict(request, id=secrets.token_hex(6), secret_sha256=hashlib.sha256(secret.encode()).hexdigest())
+    request = dict(
+        request, id=secrets.token_hex(6), secret_sha256=hashlib.sha256(secret.encode()).hexdigest()
+    )
     try:
         reply = client.call(CREATE, request)
     except ApiError as error:
@@ -153,18 +193,24 @@ def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]
         except ApiError as second:
             second.message += "; the old token has been revoked"
             raise second.with_partial({"changed": True})
-    return reply["token"], f"blx_{request['id']}_{secret}"
+    return reply, f"blx_{request['id']}_{secret}"
 
 
-def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool, planned_ttl: int = 0) -> dict:
+def _result(
+    params: dict, old: dict | None, new: dict | None, check_mode: bool, planned_ttl: int = 0
+) -> dict:
     before, after = old and _diff_fields(old), new and _diff_fields(new, planned_ttl)
-    return dict(change_result(f"token {params['name']}", before, after, check_mode), token=new, secret=None)
+    return dict(
+        change_result(f"token {params['name']}", before, after, check_mode), token=new, secret=None
+    )
 
 
 def _diff_fields(token: dict, planned_ttl: int = 0) -> dict:
     """Return the token's fields for the diff. In check mode a new token has no ID and no times yet."""
     ttl = _lifetime(token) or planned_ttl
-    size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if ttl % pair[0] == 0)
+    size, unit = next(
+        pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if ttl % pair[0] == 0
+    )
     return {
         "id": token["id"] or "(assigned on creation)",
         **{key: token[key] for key in _PERMISSION_FIELDS},
