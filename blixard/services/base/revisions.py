@@ -78,7 +78,9 @@ def target_revision(target: TargetRecord) -> int:
 
 def check_expectation(request: Any, state: ClusterState) -> None:
     """Raise ALREADY_EXISTS or CONFLICT if the resource is not as the request expects it."""
-    check_identity(request, state)
+    # A backup commits only its audit record, at the end. Its VM may have been renamed by then.
+    if not isinstance(request, r.BackupVmRequest):
+        check_identity(request, state)
     if getattr(request, "create_only", False):
         _check_is_new(request, state)
     if getattr(request, "expect_revision", 0):

@@ -134,7 +134,7 @@ function Schedules({ name }) {
 }
 
 /** @param {TabProps & {stores: Schema<"VmBackupStore">[]}} props */
-function StoreBackups({ vm, row: { name, backup }, allows, stores }) {
+function StoreBackups({ vm, row: { name, uuid, backup }, allows, stores }) {
   const [chosen, choose] = useState("");
   const { name: store, problem } = stores.find((each) => each.name === chosen) ?? stores[0];
   const jobs = useCall("VmService/ListBackupJobs", { name }, { every: 3000 }).data?.jobs ?? [];
@@ -142,7 +142,7 @@ function StoreBackups({ vm, row: { name, backup }, allows, stores }) {
   const result = useCall("VmService/ListVmBackups", { name, store }, { refresh, every: 60_000 });
   const actions = html`
     ${stores.length > 1 && html`<${SelectField} label="Store" hideLabel options=${stores.map((each) => each.name)} value=${store} onChange=${choose} />`}
-    ${allows("VmService/BackupVm") && html`<${Button} icon="backup" onClick=${() => openDialog(TakeBackupDialog, { name, uuid: row.uuid, stores, store })}>Back up now<//>`}
+    ${allows("VmService/BackupVm") && html`<${Button} icon="backup" onClick=${() => openDialog(TakeBackupDialog, { name, uuid, stores, store })}>Back up now<//>`}
   `;
   const empty = html`<${Empty} icon="backup" title="No backups">The store ${store} has no backup of ${name}.<//>`;
   /** @param {ReplyOf<"VmService/ListVmBackups">} reply */
