@@ -133,6 +133,22 @@ def test_a_revert_names_the_former_memory_and_address_and_the_start(
     expect(dialog.locator(".plan-warnings")).to_have_count(0)
 
 
+def test_a_revert_names_only_the_settings_that_the_saved_guest_lacks(
+    ui: Ui, cluster: WebCluster, name: str
+) -> None:
+    client = cluster.client
+    client.create_vm(replace(SPEC, vcpus=1, nics=(NicSpec(network="dmz"),)), power=Power.RUNNING)
+    client.wait_vm(name, [WaitCondition.RUNNING, WaitCondition.ADDRESS])
+    assert client.apply_vm(VmSpec(name=name, vcpus=2)).reboot_required
+    client.create_snapshot(name, "small")
+    client.wait_snapshot(name, "small")
+    client.stop_vm(name, force=True)
+    client.wait_vm(name, [WaitCondition.STOPPED])
+    page = ui.open(f"/vms/{name}/snapshots")
+    choose(page, "Actions for small", "Revert")
+    expect(change(page, "snapshot.revert")).to_contain_text("snapshot (1 instead of 2 vCPUs):")
+
+
 def test_a_rebuild_names_its_first_boot_and_offers_no_iso_file(
     ui: Ui, cluster: WebCluster, name: str, tmp_path: Path
 ) -> None:

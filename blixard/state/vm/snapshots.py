@@ -11,6 +11,7 @@ from blixard.model.errors import Code
 from blixard.model.hardware import DiskBus
 from blixard.model.pool import DEFAULT_POOL, describe_pool
 from blixard.model.replicated import commands as c
+from blixard.model.replicated import former_settings as former
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.snapshots import (
@@ -110,8 +111,16 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
 
 def _guest_addresses(vm: VmRecord) -> tuple[str, ...]:
     """Return the static addresses, and the reported ones if the interfaces may not list them."""
-    may_have_others = vm.spec.network_config or vm.report.boot_revision < vm.needs_boot_of
+    may_have_others = vm.spec.network_config or _may_have_former_nics(vm)
     return tuple(sorted({*vm.spec.static_ips, *(vm.report.addresses if may_have_others else ())}))
+
+
+def _may_have_former_nics(vm: VmRecord) -> bool:
+    boot, history = vm.report.boot_revision, vm.former_settings or ()
+    if boot >= vm.needs_boot_of:
+        return False
+    is_known = former.explains(history, boot, vm.needs_boot_of)
+    return not is_known or "nics" in vm.restart_fields
 
 
 def _check_drivers(state: ClusterState, vm: VmRecord, *, disk_only: bool) -> None:
@@ -203,6 +212,12 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
         if command.level >= TAKEN_LEVEL and new.memory and old.state is SnapshotState.CREATING:
             size = taken(vm)
             new = replace(new, vcpus=size.vcpus, memory_mib=size.memory_mib)
+            if command.level >= RELEASE_0_20_LEVEL and vm.reboot_required:
+                # `taken` includes an increase that the saved guest has not received yet.
+                vcpus, memory_mib = vm.report.vcpus, vm.report.memory_mib
+                new = replace(
+                    new, vcpus=vcpus or size.vcpus, memory_mib=memory_mib or size.memory_mib
+                )
         return _put(state, _with_snapshot(vm, new))
     left = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != old.name)
     vm = _with_scopes(vm, {old.name: SnapshotScope()})
