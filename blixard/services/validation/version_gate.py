@@ -31,7 +31,9 @@ NEW_METHODS: frozenset[str] = frozenset(
 NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.CreateTokenRequest: frozenset({"dry_run"}),
     r.RecoverVmRequest: frozenset({"tenant", "expect_uuid"}),
-    r.RestoreVmRequest: frozenset({"discard_disks", "new_identity", "labels_from_backup", "expect_uuid"}),
+    r.RestoreVmRequest: frozenset(
+        {"discard_disks", "new_identity", "labels_from_backup", "expect_uuid"}
+    ),
     VmSpec: frozenset(
         {
             *("allow_duplicate_addresses", "isolation", "allow_host_loopback"),
@@ -46,7 +48,9 @@ NEW_FIELDS: Mapping[type[Value], frozenset[str]] = {
     r.DeleteUnusedDataRequest: frozenset({"to_trash", "ignore_protection"}),
     r.CreateVmRequest: frozenset({"allow_unprotected"}),
     r.UpdateVmRequest: frozenset({"allow_unprotected", "first_boot_only"}),
-    r.ApplyVmRequest: frozenset({"allow_unprotected", "first_boot_only", "create_only", "expect_uuid"}),
+    r.ApplyVmRequest: frozenset(
+        {"allow_unprotected", "first_boot_only", "create_only", "expect_uuid"}
+    ),
     SetOffsiteCopyRequest: frozenset({"allow_unencrypted", "create_only"}),
     r.ApplyVolumeRequest: frozenset({"create_only", "expect_revision", "expect_uuid"}),
     r.SetBackupScheduleRequest: frozenset({"create_only"}),

@@ -176,7 +176,8 @@ export class Edit {
  */
 async function hasUuid(method, request, uuid) {
   const name = request.clone_of || request.spec?.name || request.vm_name || request.name;
-  if (method.startsWith("VolumeService/")) return (await call("VolumeService/GetVolume", { name })).volume?.uuid === uuid;
+  if (method.startsWith("VolumeService/"))
+    return (await call("VolumeService/GetVolume", { name })).volume?.uuid === uuid;
   return (await call("VmService/GetVmStatus", { name })).vm?.uuid === uuid;
 }
 

@@ -185,7 +185,9 @@ export function useChange(options) {
     let reply;
     let hostError;
     try {
-      reply = await (run ? run({ send, signal, requestId, report: setProgress }) : send(method, request, { requestId }));
+      reply = await (run
+        ? run({ send, signal, requestId, report: setProgress })
+        : send(method, request, { requestId }));
       if (method === "VmService/ApplyVm" && !run) ({ reply, hostError } = await awaitVmUpdate(request, reply));
     } catch (thrown) {
       const error = asApiError(thrown);

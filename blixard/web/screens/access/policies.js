@@ -86,8 +86,11 @@ function SetDialog({ policy, policies = [], onClose }) {
     method=${SET} request=${name && text && !isTaken ? { name, text, create_only: !policy } : null} summary=${summary}
     base=${policy && { spec: { text: policy.text }, revision: policy.revision }}
     success=${`Saved the policy ${name}`} onClose=${onClose}>
-    ${!policy && html`<${TextField} label="Name" name="name" required value=${name} onChange=${setName}
-      error=${isTaken && `The policy ${name} already exists.`} />`}
+    ${
+      !policy &&
+      html`<${TextField} label="Name" name="name" required value=${name} onChange=${setName}
+      error=${isTaken && `The policy ${name} already exists.`} />`
+    }
     <${TextArea} label="Cedar text" name="text" mono required rows=${8} placeholder=${EXAMPLE} value=${text} onChange=${setText} />
   <//>`;
 }

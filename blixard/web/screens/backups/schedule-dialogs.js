@@ -85,7 +85,10 @@ function schedulePlan({ changed, schedule }) {
   const items = [
     ["Backs up", names.length && names.length <= MAX_NAMED ? names.join(", ") : count(names.length, "VM")],
     ["When", describeTimes(schedule.spec)],
-    ["Next run", !schedule.next_at_ms ? "None while paused" : html`<span>${atOnce}<${Time} ms=${schedule.next_at_ms} /></span>`],
+    [
+      "Next run",
+      !schedule.next_at_ms ? "None while paused" : html`<span>${atOnce}<${Time} ms=${schedule.next_at_ms} /></span>`,
+    ],
     ["Keeps", capitalize(describeRetention(schedule.spec))],
     schedule.spec.drill && ["Drills", `Every ${duration(schedule.spec.drill.every_seconds)}`],
   ];
