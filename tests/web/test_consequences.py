@@ -61,7 +61,7 @@ def test_another_volume_does_not_inherit_the_size_of_a_row(
     expect(plan).to_contain_text("Grow volume scratch from 128 MiB to 256 MiB (it cannot shrink)")
     size.clear()
     fill(page, **{"spec.disks[0].volume": "scrach"})
-    expect(page.get_by_text("There is no volume scrach")).to_be_visible()
+    expect(page.get_by_text("There is no volume scrach").first).to_be_visible()
     expect(page.get_by_role("button", name="Not possible: see why")).to_be_in_viewport()
     size.fill("256M")
     expect(plan).to_contain_text("Create volume scrach, empty, with 256 MiB")
@@ -137,7 +137,7 @@ def test_a_revert_names_only_the_settings_that_the_saved_guest_lacks(
     ui: Ui, cluster: WebCluster, name: str
 ) -> None:
     client = cluster.client
-    client.create_vm(replace(SPEC, vcpus=1, nics=(NicSpec(network="dmz"),)), power=Power.RUNNING)
+    client.create_vm(replace(SPEC, vcpus=1, nics=(NicSpec(),)), power=Power.RUNNING)
     client.wait_vm(name, [WaitCondition.RUNNING, WaitCondition.ADDRESS])
     assert client.apply_vm(VmSpec(name=name, vcpus=2)).reboot_required
     client.create_snapshot(name, "small")
