@@ -61,7 +61,7 @@ def test_another_volume_does_not_inherit_the_size_of_a_row(
     expect(plan).to_contain_text("Grow volume scratch from 128 MiB to 256 MiB (it cannot shrink)")
     size.clear()
     fill(page, **{"spec.disks[0].volume": "scrach"})
-    expect(page.get_by_text("There is no volume scrach")).to_be_visible()
+    expect(page.get_by_text("There is no volume scrach").first).to_be_visible()
     expect(page.get_by_role("button", name="Not possible: see why")).to_be_in_viewport()
     size.fill("256M")
     expect(plan).to_contain_text("Create volume scrach, empty, with 256 MiB")
@@ -131,6 +131,22 @@ def test_a_revert_names_the_former_memory_and_address_and_the_start(
     expect(dialog).to_contain_text("is stopped, and the revert starts it")
     dialog.get_by_label("State afterwards").select_option("stopped")
     expect(dialog.locator(".plan-warnings")).to_have_count(0)
+
+
+def test_a_revert_names_only_the_settings_that_the_saved_guest_lacks(
+    ui: Ui, cluster: WebCluster, name: str
+) -> None:
+    client = cluster.client
+    client.create_vm(replace(SPEC, vcpus=1, nics=(NicSpec(),)), power=Power.RUNNING)
+    client.wait_vm(name, [WaitCondition.RUNNING, WaitCondition.ADDRESS])
+    assert client.apply_vm(VmSpec(name=name, vcpus=2)).reboot_required
+    client.create_snapshot(name, "small")
+    client.wait_snapshot(name, "small")
+    client.stop_vm(name, force=True)
+    client.wait_vm(name, [WaitCondition.STOPPED])
+    page = ui.open(f"/vms/{name}/snapshots")
+    choose(page, "Actions for small", "Revert")
+    expect(change(page, "snapshot.revert")).to_contain_text("snapshot (1 instead of 2 vCPUs):")
 
 
 def test_a_rebuild_names_its_first_boot_and_offers_no_iso_file(

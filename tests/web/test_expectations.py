@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -22,8 +23,9 @@ from blixard.model.pool import PoolSpec
 from blixard.model.problem import Severity
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
-from blixard.model.vm import VmSpec
+from blixard.model.vm import VmSpec, WaitCondition
 from tests.support.notifications import WebhookServer
+from tests.support.programs.daemon import ROOT
 from tests.support.web.browser import Visit, navigate
 from tests.support.web.cluster import WebCluster, web_cluster
 from tests.support.web.dialogs import fill
@@ -473,6 +475,8 @@ def test_a_taken_name_changes_nothing(
     (key,) = case.expected
     before = state_of(cluster)[key]
     form = fill_case(page, with_webhook(case, server))
+    if case.kind in {"quota.set", "policy.set"}:  # These methods have no dry run that refuses.
+        expect(form.locator("[data-confirm]")).to_be_disabled()
     if form.locator("[data-confirm]").is_enabled():
         form.locator("[data-confirm]").click()
     expect(form.get_by_role("alert").filter(has_text="already").first).to_be_in_viewport()
@@ -561,3 +565,85 @@ def test_a_new_url_does_not_drop_the_headers(
     client.send_test_notification("keyed")
     assert server.requests[-1][1]["X-Key"] == "new"
     client.delete_notification_target("keyed")
+
+
+def use_vm(kind: str, step: Any, **fields: str) -> Case:
+    return Case(kind, "/vms/reused", [step], fields, {})
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("case", "is_upgrading"),
+    [
+        (use_vm("vm.delete", (MORE, "Delete"), confirmation="reused"), False),
+        (use_vm("vm.start", "Start"), True),
+        (Case("vm.edit", "/edit-vm/reused", [], {"spec.vcpus": "2"}, {}), False),
+        (on_vms("vms.delete", "reused", "Delete", {"confirmation": "delete"}, {}), False),
+    ],
+    ids=kind_of,
+)
+def test_a_form_does_not_act_on_a_vm_that_took_the_name(
+    page: Page, cluster: WebCluster, case: Case, is_upgrading: bool
+) -> None:
+    def refuse_new_field(route: Route) -> None:
+        if "expect_uuid" in (route.request.post_data or ""):
+            error = {"code": "failed_precondition", "message": "new", "field": "expect_uuid"}
+            route.fulfill(status=400, json={"error": error})
+        else:
+            route.continue_()
+
+    client = cluster.client
+    create_vms(cluster, "reused", running=False)
+    if is_upgrading:
+        page.route("**/VmService/*", refuse_new_field)
+    form = open_case(page, case)
+    client.rename_vm("reused", f"was-{case.kind.replace('.', '-')}")
+    create_vms(cluster, "reused", running=False)
+    before = state_of(cluster)["vm/reused"]
+    form.locator("[data-confirm]").click()
+    expect(form).to_contain_text("another VM")
+    page.unroute("**/VmService/*")
+    assert state_of(cluster)["vm/reused"] == before
+    client.delete_vm("reused")
+    client.wait_vm("reused", [WaitCondition.ABSENT])
+
+
+def test_every_dialog_for_a_vm_or_volume_passes_its_uuid() -> None:
+    screens = "".join(path.read_text() for path in (ROOT / "blixard/web/screens").rglob("*.js"))
+    dialogs = re.findall(r'kind="((?:vm|volume|snapshot)\.[\w-]+)"\s+(\w+)', screens)
+    assert {kind for kind, following in dialogs if following != "uuid"} == {"volume.create"}
+
+
+@pytest.mark.long
+def test_the_plan_of_an_interval_schedule_names_its_first_backups(page: Page) -> None:
+    fields = {"spec.name": "new", "spec.selection": "vms", "spec.vms": "old"}
+    case = Case("schedule.create", "/backups/schedules", ["Create schedule"], fields, {})
+    form = open_case(page, case)
+    expect(form).not_to_contain_text("At once")
+    form.locator('[name="spec.timing"][value="every"]').check()
+    expect(form).to_contain_text("At once for 1 VM, then in")
+
+
+@pytest.mark.long
+def test_a_refused_plan_can_be_checked_again(page: Page, cluster: WebCluster) -> None:
+    cluster.client.set_quota("tight", Amounts(disk_mib=1))
+    fields = {"name": "large", "tenant": "tight"}
+    form = fill_case(page, Case("volume.create", "/volumes", ["Create volume"], fields, {}))
+    expect(form.locator("[data-confirm]")).to_be_disabled()
+    cluster.client.set_quota("tight", Amounts())
+    form.get_by_role("button", name="Check again").click()
+    expect(form.locator("[data-confirm]")).to_be_enabled()
+
+
+@pytest.mark.long
+def test_escape_asks_before_it_discards_a_new_token(page: Page) -> None:
+    case = Case("token.create", "/access/tokens", ["Create token"], {"name": "kept"}, {})
+    open_case(page, case).locator("[data-confirm]").click()
+    expect(page.get_by_text("Copy the token now")).to_be_visible()
+    page.evaluate("() => { window.confirm = (text) => !(window.asked = text); }")
+    page.keyboard.press("Escape")
+    assert "cannot be shown again" in page.evaluate("window.asked")
+    expect(page.get_by_text("Copy the token now")).to_be_visible()
+    page.get_by_role("button", name="Done").click()
+    expect(page.get_by_text("Copy the token now")).to_have_count(0)
+    page.reload()
