@@ -93,7 +93,7 @@ def test_the_command_restarts_the_guest(
     task("vm_retention", keep="1d")
     try:
         task("vm", name="app1", state="absent", force=True)
-        assert old_disk in run("vm purge app1 --yes")
+        assert old_disk not in run("vm purge app1 --yes"), "a purge deletes the old disk too"
     finally:
         task("vm_retention", keep="0")
 

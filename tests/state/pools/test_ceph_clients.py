@@ -16,6 +16,7 @@ from blixard.state.pools import ceph_clients
 from blixard.state.tables import vms as vm_table
 from tests.support.storage.pools import as_rbd_pool
 from tests.system.sim.ha.log import HOME, Log
+from tests.system.sim.ha.world import Storage
 from tests.system.sim.moves.cluster import VM
 
 RECORDED = CephClients(epoch=0, addresses=("192.0.2.1:0/1",), disks={VM: 0})
@@ -25,7 +26,7 @@ NOT_RECORDED = "has not recorded the guest's Ceph clients"
 @pytest.fixture
 def state() -> ClusterState:
     """Three voters, and a VM on an RBD pool whose clients are recorded."""
-    states = Log(may_power_off=False, is_shared=True).states
+    states = Log(may_power_off=False, storage=Storage.SHARED).states
     first = states[states.first]
     first = replace(first, pools=first.pools.insert("nas", as_rbd_pool(first.pools["nas"])))
     first = leases.put(first, LeaseRecord(node=HOME, guard=True, watchdog_ms=15_000))

@@ -57,24 +57,32 @@ def test_the_settings_survive_a_migration_and_a_revert(env: LabEnvironment, tmp_
         client.create_vm(spec, power=Power.RUNNING, on_node=node)
         client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=TIMEOUT_SECONDS)
 
-    def is_alone(neighbour: str) -> bool:
-        own = allowed_cpus(env, "db", "CPU ")
-        others = allowed_cpus(env, neighbour, ""), allowed_cpus(env, "db", "qemu")
-        return others == (everywhere - own,) * 2 and share(env, "db") == (2, 50_000, 0)
+    def observe(neighbour: str) -> tuple[set[int], set[int], set[int], tuple[float, int, int]]:
+        threads = (("db", "CPU "), ("db", "qemu"), (neighbour, ""))
+        own, emulator, others = (allowed_cpus(env, *thread) for thread in threads)
+        return own, emulator, others, share(env, "db")
+
+    def wait_until_alone(neighbour: str, what: str) -> None:
+        wait_until(
+            lambda: observe(neighbour),
+            f"db has its core {what}",
+            TIMEOUT_SECONDS,
+            holds=lambda seen: seen[1:] == (*(everywhere - seen[0],) * 2, (2, 50_000, 0)),
+        )
 
     settings = VmSpec(name="db", dedicated_cpus=True, cpu_limit=0.5)
     client.update_vm(settings, update_mask=["dedicated_cpus", "cpu_limit"])
-    wait_until(lambda: is_alone("web1"), "db has its core on node1", TIMEOUT_SECONDS)
+    wait_until_alone("web1", "on node1")
     client.create_snapshot("web1", "confined")
     client.create_snapshot("db", "pinned")
 
     env.migrate(client.vm("db"), "node2")
-    wait_until(lambda: is_alone("web2"), "db has its core on node2", TIMEOUT_SECONDS)
+    wait_until_alone("web2", "on node2")
     wait_until(lambda: allowed_cpus(env, "web1", "") == everywhere, "web1 is free", TIMEOUT_SECONDS)
 
     client.revert_vm("web1", "confined")
     client.revert_vm("db", "pinned")
-    wait_until(lambda: is_alone("web2"), "db has its core after the revert", TIMEOUT_SECONDS)
+    wait_until_alone("web2", "after the revert")
     wait_until(lambda: allowed_cpus(env, "web1", "") == everywhere, "web1 is free", TIMEOUT_SECONDS)
 
     client.update_vm(VmSpec(name="db"), update_mask=["cpu_weight", "cpu_limit"])

@@ -219,6 +219,7 @@ PROMISES = {
     "also covers `DeleteOldDisk`": "system/permissions/test_resource_naming.py"
     "::test_an_old_disk_is_authorized_on_its_vm",
     "a denied read of an existing resource": NAMING,
+    "A denied dry run": "web/test_audit.py::test_a_denied_dry_run_is_marked",
     "| size of a text |": "security/test_cedar_limits.py::test_size_limits_are_as_documented",
     **dict.fromkeys(
         ("| nesting of brackets", "| operators in a chain", "| `has` and `is` |", "| pattern of"),
