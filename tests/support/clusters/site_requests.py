@@ -26,6 +26,7 @@ _NEW_VM = {
     "security_groups": [GROUP],
 }
 _FIELDS: dict[str, dict[str, Any]] = {
+    "CreateToken": {"id": "ab" * 6, "name": "new", "role": "viewer", "secret_sha256": "ab" * 32},
     "ApplyVm": {"spec": _NEW_VM, "state": "started"},
     "MigrateVm": {"vm_name": VM},
     "GetVmStatus": {"name": VM},
