@@ -66,6 +66,15 @@ def test_inventory_failure_reports_the_cause(api: ApiServer, play: Play, tmp_pat
     assert "blixard: this token may not look" in result.stderr
 
 
+def test_an_empty_token_is_refused(api: ApiServer, play: Play, tmp_path: Path) -> None:
+    source = tmp_path / "blixard.yml"
+    token = "{{ lookup('ansible.builtin.env', 'MISSING_TOKEN') }}"
+    source.write_text(f'plugin: blixard.core.blixard\ntoken: "{token}"\n')
+    result = play([], "-i", str(source), BLIXARD_ENDPOINT=api.endpoint)
+    assert "runs as an admin" in result.stderr
+    assert api.of(LIST) == []
+
+
 def test_an_empty_endpoint_is_the_local_socket(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BLIXARD_ENDPOINT", "")
     params = api_params({"endpoint": [""], "timeout": 1, "retries": 0})

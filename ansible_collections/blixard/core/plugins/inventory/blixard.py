@@ -245,8 +245,8 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         super().parse(inventory, loader, path, cache)
         self._source = path
         self._read_config_data(path)
-        params = api_params(self.get_options())
         try:
+            params = api_params(self.get_options())
             seen = self._fetch_cached(params, refresh=not cache) if self.get_option("cache") else self._fetch(params)
         except ApiError as error:
             raise AnsibleParserError(f"blixard: {error}") from None

@@ -14,13 +14,20 @@ from collections.abc import Mapping
 from typing import Any
 
 from ansible_collections.blixard.core.plugins.module_utils._address import DEFAULT_ENDPOINT
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 UNREACHABLE_CODES = ("unavailable", "deadline_exceeded")
 """Error codes that mean the cluster is unreachable, as opposed to rejecting the request."""
 
 
 def api_params(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the arguments for `client_for`. An empty option or variable counts as not set."""
+    """Return the arguments for `client_for`. An empty option or variable counts as not set.
+
+    :raises ApiError: if the option `token` is empty, and the environment does not replace it.
+    """
+    if options.get("token") == "" and "BLIXARD_TOKEN" not in os.environ:
+        message = "is empty. Without a token, a call on a Unix socket or over SSH runs as an admin. Give a token, or remove the option"
+        raise ApiError("invalid_argument", message, field="token")
 
     def given(name: str) -> str | None:
         value = options.get(name) or ""
