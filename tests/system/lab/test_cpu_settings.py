@@ -39,12 +39,16 @@ def allowed_cpus(env: LabEnvironment, name: str, thread: str) -> set[int]:
 
 
 def share(env: LabEnvironment, name: str) -> tuple[float, int, int]:
-    """Return the relative weight, the total quota and the quota of each vCPU, from the cgroups."""
-    text = env.hosts[env.client().vm(name).node].run("virsh", "schedinfo", name)
+    """Return the relative weight, the total quota and the quota of each vCPU."""
+    host = env.hosts[env.client().vm(name).node]
+    text = host.run("virsh", "schedinfo", name)
     values = dict(line.replace(" ", "").split(":") for line in text.strip().splitlines())
     quotas = (int(values[key]) for key in ("global_quota", "vcpu_quota"))
     total, each = (quota if 0 < quota < 1 << 40 else 0 for quota in quotas)
-    return int(values["cpu_shares"]) / (1024 if is_cgroup_v1() else 100), total, each
+    # libvirt leaves the weight to systemd, which does not manage the CPU controller in a container.
+    setting, default = ("CPUShares", 1024) if is_cgroup_v1() else ("CPUWeight", 100)
+    weight = host.run("systemctl", "show", "--value", "-p", setting, f"machine-qemu*{name}.scope")
+    return 1 if "not set" in weight else int(weight) / default, total, each
 
 
 def test_the_settings_survive_a_migration_and_a_revert(env: LabEnvironment, tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from blixard.model.vm import SnapshotState
 from blixard.replication import index
 from blixard.replication.pieces import read_piece
 from blixard.replication.replica import MERGE_DELTAS
+from tests.support.waiting import wait_until
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.ceph_reader import CephReader
 from tests.system.lab.sequences.cluster import DATA, Cluster, pool_roots, wait_resolved
@@ -64,7 +65,11 @@ def file_difference(host: Host, path: str, label: str, disk: Disk, snapshot: str
     except FileNotFoundError:
         return f"has no file {path} on {host.name}"
     if key not in _matched:
-        if found := difference(read_disk(host, path, snapshot), _content(label, disk)):
+        # The read takes no lock, so it can fail while the node adds a bitmap to the file.
+        content = wait_until(
+            lambda: read_disk(host, path, snapshot), f"{path} on {host.name} is readable", 10
+        )
+        if found := difference(content, _content(label, disk)):
             return f"{found} ({path} on {host.name})"
         _matched.add(key)
     return ""

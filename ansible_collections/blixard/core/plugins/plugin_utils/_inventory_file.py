@@ -33,7 +33,7 @@ def reject_unknown(options: Collection[str], known: Collection[str], source: str
 
 
 def render_templates(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dict[str, Any]:
-    """Return the options with templates rendered. Options that render as empty are dropped."""
+    """Return the options with templates rendered. Options that render as empty are dropped, except the token."""
     result = {}
     for name, value in options.items():
         if name in _EXPRESSION_LISTS:
@@ -45,6 +45,8 @@ def render_templates(options: Mapping[str, Any], template: Callable[[Any], Any])
                 raise AnsibleParserError(f"blixard: {name}: {error}") from None
         if value not in ("", None):
             result[name] = value
+        elif name == "token":
+            result[name] = ""  # `api_params` refuses that, unless the environment has a token
     return result
 
 

@@ -36,8 +36,9 @@ def roll_back_pool(actor: Actor) -> None:
         snapshot: dict[Path, bytes | None] = {}
         for disk in disks:
             uuid, is_volume = disk.ref.uuid, disk.ref.volume
-            marker = layout.capture_marker(f"{'volume' if is_volume else 'vm'}-{uuid}")
-            for path in (layout.volume(uuid) if is_volume else layout.root_disk(uuid), marker):
+            name = f"{'volume' if is_volume else 'vm'}-{uuid}"
+            markers = layout.capture_marker(name), layout.former_capture_marker(name)
+            for path in (layout.volume(uuid) if is_volume else layout.root_disk(uuid), *markers):
                 snapshot[path] = path.read_bytes() if path.exists() else None
         older = {disk.ref.uuid: versions.allowed(disk.ref.uuid) for disk in disks}
         threads.sleep(1)
