@@ -57,6 +57,17 @@ def await_cpus(host: RealHost, name: str, thread: str, cpus: set[int]) -> None:
     )
 
 
+def await_share(host: RealHost, name: str) -> None:
+    """Wait until the guest's cgroups have twice the default weight, and half a CPU."""
+    scope = f"/sys/fs/cgroup/machine.slice/machine-qemu*{name}.scope"
+    wait_until(
+        lambda: host.run(f"cat {scope}/cpu.weight {scope}/libvirt/cpu.max").split(),
+        holds=lambda found: found == ["200", "50000", "100000"],
+        seconds=120,
+        poll_seconds=2,
+    )
+
+
 def preferred_nodes(host: RealHost, name: str) -> set[str]:
     maps = host.run(f"cat /proc/$(cat /run/libvirt/qemu/{name}.pid)/numa_maps")
     return set(re.findall(r"prefer(?: \(many\))?:(\d+)", maps))
@@ -78,6 +89,8 @@ def test_the_placement_survives_restarts_and_a_migration(
         start(client, "web", first.name, dedicated=False)
         start(client, "db", first.name)
         start(client, "rival", second.name, vcpus=2)
+        share = VmSpec(name="db", cpu_weight=200, cpu_limit=0.5)
+        client.update_vm(share, update_mask=["cpu_weight", "cpu_limit"])
 
     for restart in ("true", "systemctl restart blixardd", "systemctl restart libvirtd"):
         first.run(restart)
@@ -85,6 +98,7 @@ def test_the_placement_survives_restarts_and_a_migration(
         await_cpus(first, "db", "qemu", ALL_CPUS - {2, 3})
         await_cpus(first, "web", "", ALL_CPUS - {2, 3})
         assert preferred_nodes(first, "db") == {"0"}
+        await_share(first, "db")
 
     await_cpus(second, "rival", "CPU 0", {2, 3})
     with first.client() as client:
@@ -96,6 +110,7 @@ def test_the_placement_survives_restarts_and_a_migration(
         await_cpus(second, "rival", "qemu", {0, 1, 6, 7, 10, 11})
         await_cpus(first, "web", "", ALL_CPUS)
         assert preferred_nodes(second, "db") == {"1"}
+        await_share(second, "db")
         assert boots([wait_for_count(second, uuid)]) == 0, "the guest has kept its memory"
 
         start(client, "wide", first.name, vcpus=4)
