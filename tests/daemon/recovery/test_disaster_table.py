@@ -169,7 +169,7 @@ async def change_all_addresses(site: Site, blocks: list[str]) -> None:
     for number in (1, 2, 3):
         host, address = site.cluster[f"node{number}"], free_address()
         host.settings["cluster.bind_address"] = address
-        locate = locate.replace(f"n{number}=192.0.2.1{number}", f"{host.name}={address}")
+        locate = locate.replace(f"node{number}=192.0.2.1{number}", f"{host.name}={address}")
         await host.start()
     assert locate.count("=") == locate.count("=127.0.0.1:"), "an example address is left"
     await run_blocks(site.cluster, locate)

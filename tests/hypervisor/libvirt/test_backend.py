@@ -299,9 +299,9 @@ async def test_define_whose_reply_is_lost_can_be_repeated(host: LibvirtHost, tmp
     domain = host.domain()
     original = module.domain_xml
 
-    def freezing(*values: object) -> str:
+    def freezing(*values: object, **options: object) -> str:
         proxy.flowing.clear()
-        return original(*values)
+        return original(*values, **options)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(module, "domain_xml", freezing)

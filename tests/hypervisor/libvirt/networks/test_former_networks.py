@@ -130,7 +130,8 @@ async def test_a_managed_save_does_not_bypass_security_groups(
     domain = await save_memory(host, "managed save", Nic(mac=A))
     await redefine(host, domain, NAT)
     nic = FilteredNic(domain.uuid, A, "", ("web",))
-    policy = Policy(nics={A: nic}, filtered_vms=frozenset({domain.uuid}))
+    vms = frozenset({domain.uuid})
+    policy = Policy(nics={A: nic}, filtered_vms=vms, grouped_vms=vms)
     monkeypatch.setattr(host.backend.security_groups, "policy", lambda: policy)
     with pytest.raises(BlixardError, match="groups cannot filter"):
         await host.backend.start(domain.uuid)
