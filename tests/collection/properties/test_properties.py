@@ -50,6 +50,8 @@ def is_named(step: Step, key: str) -> bool:
     module, _, path = step.subject.partition(".")
     name = exceptions.FIELDS.get(step.subject, path.removeprefix("remove_"))
     name = SPEC_FIELDS.get(name, name) if module == "vm" else name
+    if module == "quota" and (limit := re.fullmatch("(default_|max_)(.+)", name)):
+        name = limit[1] + SPEC_FIELDS.get(limit[2], limit[2])  # a limit for each VM
     is_option = re.fullmatch(rf"{name}{_UNIT}(\..*)?", key.partition(":")[2])
     return key.startswith(step.effects) and bool(is_option or not path)
 
