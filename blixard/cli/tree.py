@@ -146,7 +146,7 @@ _BACKUP = Group(
 )
 _OLD_DISK = _group(
     "old-disk",
-    """Manage the disks left by a failover, a restore or a rebuild.
+    """Manage disks left by a failover, restore or rebuild.
 
     An old disk may contain writes that no other copy of the VM has. After a failover, Blixard
     keeps it until you delete it. The old disk of a restore in place, a rebuild or a return to

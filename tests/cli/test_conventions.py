@@ -167,6 +167,7 @@ def test_a_dry_run_never_asks(performed: list[Any], monkeypatch: pytest.MonkeyPa
     asking["vm cancel-copy"] = ["web1"]
     asking["pool import"] = ["fast", "--old-cluster-is-off"]
     asking["vm rebuild"] = ["web1", "--image", "golden:2"]
+    asking["vm snapshot revert"] = ["web1", "before"]
     both = [path for path in COMMANDS if {"--yes", "--dry-run"} <= set(flags(COMMANDS[path]))]
     assert sorted(both) == sorted(asking)
     for path, words in asking.items():

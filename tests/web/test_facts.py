@@ -150,7 +150,7 @@ def test_all_limits_are_shown_and_a_refusal_spares_the_name(ui: Ui, cluster: Web
         expect(limits).to_contain_text(text)
 
     page = ui.open(f"/create-vm?image={IMAGE}", user="tenant")
-    ui.allow("status of 429")
+    ui.allow("status of 507")
     fill(page, **{"spec.name": "second"})
     expect(page.locator(".notice.tone-danger")).to_contain_text("Quota vms of tenant acme is 1")
     expect(page.locator("[aria-invalid]")).to_have_count(0)

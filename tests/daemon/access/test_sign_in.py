@@ -227,7 +227,7 @@ def test_pasted_token_becomes_a_session_that_ends_alone_or_with_the_token(
     assert [(session.kind, session.role) for session in listed] == [("token", Role.VIEWER)] * 2
     for refused, error in ((first, "could then extend itself"), ("blx_wrong", "token")):
         with pytest.raises(BlixardError, match=error):
-            session_call(daemon, "token", {}, token=refused, source="127.0.0.9")
+            session_call(daemon, "token", {}, token=refused, source="127.0.0.11")
 
     def is_valid(bearer: str) -> bool:
         with token_client(daemon, bearer) as client, suppress(BlixardError):
