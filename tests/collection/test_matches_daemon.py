@@ -46,7 +46,8 @@ def test_every_field_of_a_vm_is_an_option() -> None:
     assert set(_vm.SPEC_FIELDS) < set(VM_OPTIONS)
     assert set(VM_OPTIONS["nics"]["options"]) == set(NicSpec.__struct_fields__)
     assert VM_OPTIONS["nics"]["options"]["network"]["default"] == NicSpec().network
-    disk = {"size_mib" if name == "size" else name for name in VM_OPTIONS["disks"]["options"]}
+    fields = {"size": "size_mib", "iops_limit": "limit_iops", "rate_limit": "limit_mib_per_second"}
+    disk = {fields.get(name, name) for name in VM_OPTIONS["disks"]["options"]}
     assert disk == set(DiskSpec.__struct_fields__)
     assert set(VM_OPTIONS["placement"]["options"]) == set(PlacementSpec.__struct_fields__)
 

@@ -145,6 +145,11 @@ def test_data_of_a_release_is_complete_and_usable(
             for part in (replication, *replication.get("copies", ())):
                 for key in ("age_seconds", "late", "message"):
                     part.pop(key, None)
+    for old, new in zip(before["vms"], after["vms"], strict=True):
+        # The end of the upgrade makes this one change, before or after the VMs are listed.
+        if old["spec"].get("ha") == new["spec"]["on_crash"] == "restart":
+            old["revision"] += old["spec"].get("on_crash") != "restart"
+            old["spec"]["on_crash"] = "restart"
     assert list(differences(before, after)) == []
 
     token = (daemon.data_dir / "token").read_text()
