@@ -83,6 +83,9 @@ async def plain_cluster(
 def stored_resources(client: Client) -> dict[str, Any]:
     """Return the resources of work.py, without what a node observes or a version brings along."""
     replies: dict[str, Any] = json.loads(json.dumps(work.describe(client)))
+    for vm in replies["vms"]:
+        if vm["spec"]["ha"] == "restart":
+            vm["spec"]["on_crash"] = "restart"  # as the end of the upgrade sets it
     replies["vms"] = [[vm["uuid"], vm["spec"], vm["node"], vm["power"]] for vm in replies["vms"]]
     replies["policies"] = [policy for policy in replies["policies"] if not policy["built_in"]]
     for quota in replies["quotas"]:
