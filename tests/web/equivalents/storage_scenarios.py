@@ -60,7 +60,8 @@ def backups(cluster: WebCluster, directory: Path) -> Rounds:
         "labels_from_backup": True,
         "power": True,
     }
-    copied = {"vm/restored": {"node": "n2", "state": "running", "labels": {}, "pool": "spare"}}
+    labels = {"from": "backup"}
+    copied = {"vm/restored": {"node": "n2", "state": "running", "labels": labels, "pool": "spare"}}
     replace = {"replace": "replace", "confirmation": "replace"}
     saved = {"backups/save": {"incremental": [False, False]}}
     initialized = {"store/usb": {"initialized": True}}
@@ -326,7 +327,8 @@ def replaced_storage(cluster: WebCluster, directory: Path) -> Rounds:
     client.create_vm(VmSpec(name="db", image="base"), on_node="n1")
     client.wait_vm("db", [WaitCondition.DEFINED])
     client.backup_vm("db", store="nas")
-    Layout(cluster.data_dir("n1")).capture_marker(f"vm-{client.vm('db').uuid}").unlink()
+    marker = Layout(cluster.data_dir("n1")).capture_marker(f"vm-{client.vm('db').uuid}")
+    marker.write_text("1\n")  # older than the backup, as after a rollback of the storage
     client.start_vm("db")
     wait_until(lambda: client.vm("db").status.state.value == "failed", "the start has failed")
     wait_until(lambda: client.pool("drive").nodes[0].empty, "the drive is empty")
