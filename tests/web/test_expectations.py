@@ -88,6 +88,7 @@ def cluster(
 @pytest.fixture(scope="module")
 def tab(browser: Browser, cluster: WebCluster) -> Iterator[Page]:
     with Visit(browser, cluster.origin()) as visit:
+        visit.allow("status of 507")  # a quota's refusal
         yield visit.open_loaded("/operations", token=cluster.tokens["admin"])
 
 
@@ -594,6 +595,8 @@ def test_a_form_does_not_act_on_a_vm_that_took_the_name(
 
     client = cluster.client
     create_vms(cluster, "reused", running=False)
+    page.reload()  # The list could still show the previous case's VM of that name.
+    expect(page.locator("h1")).to_have_text("Operations")
     if is_upgrading:
         page.route("**/VmService/*", refuse_new_field)
     form = open_case(page, case)
