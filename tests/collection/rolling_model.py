@@ -74,6 +74,7 @@ class Site:
         self._plan = {
             "batches": _rolling_plan.batches(hosts, nodes, 1, self.options),
             "night_started_at": records.night_start(stored, self._time, self.options.report_hours),
+            "run_at": self._time,
             "lock_owner": "run",
         }
         for batch in self._plan["batches"]:
@@ -86,7 +87,8 @@ class Site:
         def outcome(name: str) -> Json:
             record = self.machines[name].record
             state = replace(self.states[name], record=record and asdict(record))
-            return _rolling_report.outcome(state, self._plan["night_started_at"], is_lost=False)
+            night_started_at = self._plan["night_started_at"]
+            return _rolling_report.outcome(state, night_started_at, False, self._time)
 
         return {name: outcome(name) for name in self.machines}
 
@@ -143,7 +145,7 @@ class Site:
             machine.record = records.opened(machine.record, seen, self._plan["night_started_at"])
         if machine.record:
             record = records.updated(machine.record, seen, name)
-            machine.record = records.with_progress(record, situation.progress)
+            machine.record = records.with_progress(record, situation, self._time)
 
     @staticmethod
     def _reasons(machine: Machine) -> dict[str, str]:

@@ -63,7 +63,10 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
     code, again = hosts.run(blixard_report=str(report))
     assert code == 0, again
     assert again.count("changed=0 failed=0") == len(NAMES)
-    assert {item["host"]: item for item in json.loads(report.read_text())} == outcomes
+    for item in json.loads(report.read_text()):
+        earlier = outcomes[item["host"]]
+        assert item["run_at"] > earlier["run_at"]
+        assert item == earlier | {"run_at": item["run_at"]}
 
 
 @pytest.mark.long
@@ -119,6 +122,8 @@ def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
     code, done = hosts.run()
     assert code == 0, done
     assert hosts.reboots == ["node2", "node1"]
+    assert len(re.findall("earlier failure at .*no such device", done)) == 2
+    assert "interrupted after" not in done
     assert {node["state"] for node in cluster.nodes.values()} == {"active"}
 
 

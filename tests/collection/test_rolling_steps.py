@@ -164,6 +164,21 @@ def test_a_canary_that_passes_with_other_nodes_blames_the_first_peer() -> None:
     assert [each.node.state for each in site.machines.values()] == ["active", "active", "cordoned"]
 
 
+def test_the_report_keeps_the_history_of_the_night() -> None:
+    site = Site(3, Options(accept=["watchdog"]))
+    site.results["upgrade_packages"] = {"rc": 1, "stderr": "not fully installed: a"}
+    assert finish(site)["n1"]["earlier_failures"] == []
+    site.results, site.options = {}, Options()
+    next(step for _name, step in site.run() if step.name == "wait_for_host")
+    site.machines["n1"].running = "1"  # needs a second reboot
+    for _ in range(2):
+        entry = finish(site)["n1"]
+        assert (entry["result"], entry["resumed"]) == ("done", True)
+        assert entry["accepted"] == ["watchdog"]
+        assert [each["message"] for each in entry["earlier_failures"]] == ["not fully installed: a"]
+        assert (len(entry["interruptions"]), len(set(entry["reboots"]))) == (1, 2)
+
+
 def test_a_finished_night_is_not_reported_again() -> None:
     site = Site(3, Options(report_hours=0))
     finish(site)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import time
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -167,7 +168,7 @@ class ActionModule(ApiAction):
         stored = [records.parse(state.record) for state in states if state.record]
         night_started_at = records.night_start(stored, max(state.time for state in states), options.report_hours)
         lock = (self._arguments.get("lock") or {}).get("lock") or {}
-        self._files.save_plan({"batches": batches, "night_started_at": night_started_at, "lock_owner": lock.get("owner", "")})
+        self._files.save_plan({"batches": batches, "night_started_at": night_started_at, "run_at": time.time(), "lock_owner": lock.get("owner", "")})
         for state in states:
             self._files.save(replace(state, nodes=[]))
         return {"obstacles": obstacles, "batches": batches, "forecast": forecast(hosts, batches) if self._task.check_mode else []}
@@ -255,7 +256,7 @@ class ActionModule(ApiAction):
 
     def _report(self) -> Json:
         states, plan = self._files.load(self._variables["ansible_play_hosts_all"]), self._files.load_plan()
-        outcomes = [_rolling_report.outcome(state, plan["night_started_at"], name in self._lost) for name, state in states.items()]
+        outcomes = [_rolling_report.outcome(state, plan["night_started_at"], name in self._lost, plan["run_at"]) for name, state in states.items()]
         busy = {name: state.tracked_tasks if name in self._lost else state.progress.running_tasks for name, state in states.items()}
         busy = {name: tasks for name, tasks in busy.items() if tasks}
         warning = "{0} may still be running a command of {1}. Do not reboot the host until the command has ended."

@@ -79,6 +79,9 @@ class Driver:
             except ApiError as error:
                 result = error.result()
             self._set_progress(after_step(self._situation, step, result))
+        if self._situation.progress.failure:
+            with suppress(ApiError):  # a host that cannot write must still be cordoned
+                self._save_failure()
         state = {
             "node": asdict(self._situation.node),
             "progress": asdict(self._situation.progress),
@@ -124,14 +127,27 @@ class Driver:
             record = records.opened(record, seen, self._turn.night_started_at)
         self._write_record(records.updated(record, seen, self._host.node))
 
+    def _save_failure(self) -> None:
+        if self._record:
+            self._save_progress()
+            return
+        # The turn has not begun. Only a host with a baseline is certain to get another turn, which closes an open record.
+        stored = self._shell.read(self._shell.record_file)
+        earlier, seen = records.parse(stored) if stored else None, self._shell.observe(None)
+        record = records.updated(records.opened(earlier, seen, self._turn.night_started_at), seen, self._host.node)
+        self._write_record(record if earlier and earlier.is_open else records.closed(record))
+
+    def _save_progress(self) -> None:
+        if self._record and self._record != records.with_progress(self._record, self._situation, time.time()):
+            self._write_record(self._record)
+
     def _write_record(self, record: records.Record) -> None:
-        self._record = records.with_progress(record, self._situation.progress)
+        self._record = records.with_progress(record, self._situation, time.time())
         self._shell.write(self._shell.record_file, json.dumps(asdict(self._record)))
 
     def _prepare(self, step: Step) -> Json:
         """Return the variables of a task file."""
-        if self._record and self._record != records.with_progress(self._record, self._situation.progress):
-            self._write_record(self._record)
+        self._save_progress()
         if step.name == "run_hook":
             hook = step.stage.replace("drained_upgrade", "upgrade")
             return {"file": getattr(self._options, hook), "tracking": self._track(f"blixard_{hook}")}

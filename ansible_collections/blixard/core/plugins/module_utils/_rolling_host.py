@@ -112,7 +112,9 @@ class HostShell:
         rows = (line.split() for line in listing.splitlines())
         versions = {row[1]: row[2] for row in rows if len(row) == 3 and row[0] not in ("not-installed", "config-files")}
         boot = self.check("sh", "-c", self._options.boot_time_command).strip()
-        return Observation(time.time(), boot, self.check("uname", "-r").strip(), versions, operations)
+        kernel, uptime = self.check("sh", "-ec", "uname -r; cat /proc/uptime").split()[:2]
+        now = time.time()
+        return Observation(now, boot, kernel, versions, operations, booted_at=now - float(uptime))
 
     def guests(self) -> dict[str, str]:
         """Return the names of the running guests by UUID.

@@ -152,7 +152,7 @@ def _current_record(client: Client, shell: HostShell, node: str) -> Json | None:
     stored = shell.read(shell.record_file)
     if stored is None:
         return None
-    record = records.parse(stored)
+    record = records.with_interruption(records.parse(stored))
     if record.is_open:
         record = records.updated(record, shell.observe(cluster.list_operations(client, node)), node)
     return asdict(replace(record, versions={}))

@@ -152,6 +152,8 @@ class Turn:
     """The hosts that have passed their checks, with what is needed to compare them again."""
     lock_owner: str = ""
     night_started_at: float = 0
+    run_at: float = 0
+    """When the run was planned. The records identify a run by this time."""
     is_conclusion: bool = False
     """Whether all turns have ended."""
     reported_fault: str = ""

@@ -13,7 +13,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 
-from ansible_collections.blixard.core.plugins.module_utils._rolling_model import MIGRATION_WAYS, Json, Progress
+from ansible_collections.blixard.core.plugins.module_utils._rolling_model import MIGRATION_WAYS, Json
+from ansible_collections.blixard.core.plugins.module_utils._rolling_steps import Situation
 
 
 @dataclass(frozen=True)
@@ -25,6 +26,7 @@ class Observation:
     kernel: str
     versions: dict[str, str]
     operations: list[Json] | None
+    booted_at: float = 0
 
 
 @dataclass(frozen=True)
@@ -42,12 +44,22 @@ class Record:
     packages: dict[str, list[str | None]] = field(default_factory=dict)
     """The old and the new version of each package that has changed. None means not installed."""
     reboots: int = 0
+    reboot_times: list[float] = field(default_factory=list)
+    """A record of an older version has fewer times than reboots."""
     reboot_seconds: float = 0
     reboot_reasons: list[str] = field(default_factory=list)
     renewed_vms: list[str] = field(default_factory=list)
     operations: dict[str, Json] = field(default_factory=dict)
     """The drains and returns by ID. The cluster keeps only recent operations."""
     migrations: dict[str, Json] = field(default_factory=dict)
+    accepted: list[str] = field(default_factory=list)
+    was_resumed: bool = False
+    failures: list[Json] = field(default_factory=list)
+    """At most one for each run, with `run_at`, `at` and `message`."""
+    is_in_run: bool = False
+    """Whether a run has yet to record its end on this host. A later run that finds this set knows of an interruption."""
+    interruptions: list[float] = field(default_factory=list)
+    """When each interrupted run has last updated the record."""
 
 
 def parse(stored: Json) -> Record:
@@ -67,20 +79,31 @@ def of_night(record: Record | None, night_started_at: float) -> Record | None:
 def opened(record: Record | None, seen: Observation, night_started_at: float) -> Record:
     """Return the record in which a turn continues. Changes since the record was closed are not the role's work."""
     if record and record.is_open:
-        return record
+        return with_interruption(record)
     record = of_night(record, night_started_at) or Record(night_started_at, seen.time, seen.time, seen.kernel, seen.kernel)
     latest_ms = max((operation["created_at_ms"] for operation in seen.operations or ()), default=0)
     return replace(record, is_open=True, boot=seen.boot, versions=seen.versions, operations_after_ms=latest_ms)
 
 
 def closed(record: Record) -> Record:
-    return replace(record, is_open=False, versions={})
+    return replace(record, is_open=False, is_in_run=False, versions={})
 
 
-def with_progress(record: Record, progress: Progress) -> Record:
-    """Add what only the run knows: why it drains the host, and how long the reboot has taken."""
+def with_interruption(record: Record) -> Record:
+    """Return the record of an earlier run as a later run must read it."""
+    return replace(record, is_in_run=False, interruptions=[*record.interruptions, record.updated_at]) if record.is_in_run else record
+
+
+def with_progress(record: Record, situation: Situation, now: float) -> Record:
+    """Add what only the run knows, such as why it drains the host, how long the reboot has taken, and why it has failed."""
+    progress, run_at = situation.progress, situation.turn.run_at
+    is_new_failure = progress.failure and all(failure["run_at"] != run_at for failure in record.failures)
     return replace(
         record,
+        accepted=sorted({*record.accepted, *situation.options.accept}),
+        was_resumed=record.was_resumed or situation.host.is_resumed,
+        failures=[*record.failures, {"run_at": run_at, "at": now, "message": progress.failure}] if is_new_failure else record.failures,
+        is_in_run=record.is_open and not (progress.failure or situation.has_ended("defer_reboot")),
         reboot_reasons=list(dict.fromkeys([*record.reboot_reasons, *progress.reboot_reasons.values()])),
         renewed_vms=sorted({*record.renewed_vms, *progress.renewable_vms}),
         reboot_seconds=progress.reboot_seconds or record.reboot_seconds,
@@ -103,12 +126,16 @@ def updated(record: Record, seen: Observation, node: str) -> Record:
             key = f"{operation['id']}/{step['name']}"
             if step["way"] in MIGRATION_WAYS and step["state"] == "done" and (key not in migrations or step["operation"] in listed):
                 migrations[key] = _migration(operation, step, listed.get(step["operation"]))
+    has_booted = seen.boot != record.boot
+    # A container shows the uptime of its host, which did not boot.
+    booted_at = seen.booted_at if seen.booted_at > record.updated_at else seen.time
     return replace(
         record,
         updated_at=max(seen.time, record.night_started_at),  # the night may have begun on a host whose clock is ahead
         kernel=seen.kernel,
         boot=seen.boot,
-        reboots=record.reboots + (seen.boot != record.boot),
+        reboots=record.reboots + has_booted,
+        reboot_times=[*record.reboot_times, booted_at] if has_booted else record.reboot_times,
         versions=seen.versions,
         packages={name: versions for name, versions in packages.items() if versions[0] != versions[1]},
         operations={**record.operations, **own},

@@ -88,6 +88,7 @@ def turn_of(own: HostState, plan: Json, states: Mapping[str, HostState]) -> Turn
         earlier_hosts=[] if own.is_concluding else [_comparison(state) for state in others],
         lock_owner=plan["lock_owner"],
         night_started_at=plan["night_started_at"],
+        run_at=plan["run_at"],
         is_conclusion=own.is_concluding,
         reported_fault=faults.get(own.host.name) or faults.get(own.host.node, ""),
         has_deferred_reboot=any("defer_reboot" in state.progress.stages for state in states.values()),

@@ -15,7 +15,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._rolling_state import
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_text import RESUMED_REASON, drain_reasons, duration, held_back, wrapped
 
 
-def outcome(state: HostState, night_started_at: float, is_lost: bool) -> Json:
+def outcome(state: HostState, night_started_at: float, is_lost: bool, run_at: float = 0) -> Json:
     """Return a host's entry in the report."""
     host, progress = state.host, state.progress
     record = records.of_night(records.parse(state.record) if state.record else None, night_started_at)
@@ -32,7 +32,12 @@ def outcome(state: HostState, night_started_at: float, is_lost: bool) -> Json:
         "why": list(dict.fromkeys(reasons)),
         "outdated": sorted({*(record.renewed_vms if record else ()), *outdated} - set(unmovable)),
         "still_outdated": still_outdated,
-        "resumed": host.is_resumed,
+        "resumed": host.is_resumed or bool(record and record.was_resumed),
+        "run_at": _timestamp(run_at) if run_at else None,
+        "accepted": sorted({*(record.accepted if record else ()), *state.accept}),
+        "earlier_failures": [
+            {"at": _timestamp(each["at"]), "message": each["message"]} for each in (record.failures if record else ()) if each["run_at"] != run_at
+        ],
         **_recorded(record),
         "waiting_updates": [{key: update[key] for key in ("name", "old", "new", "reason")} for update in waiting],
         "open": _open_items(state, result, still_outdated),
@@ -52,6 +57,8 @@ def _recorded(record: records.Record | None) -> Json:
         "package_versions": [{"name": name, "old": old, "new": new} for name, (old, new) in packages],
         "kernel": record and {"old": record.old_kernel, "new": record.kernel},
         "rebooted": bool(record and record.reboots),
+        "reboots": [*[None] * (record.reboots - len(record.reboot_times)), *map(_timestamp, record.reboot_times)] if record else [],
+        "interruptions": list(map(_timestamp, record.interruptions)) if record else [],
         "reboot_seconds": record.reboot_seconds if record else 0,
         "drain": drains[-1] if drains else None,
         "drain_seconds": sum(map(_seconds, drains)),
@@ -162,6 +169,7 @@ def lines(outcomes: Sequence[Json]) -> list[str]:
     messages = [f"{each['host']}: {each['message']}" for each in outcomes if each["message"]]
     still_open = ". ".join(f"{each['host']}: {'; '.join(each['open'])}" for each in outcomes if each["open"])
     summary = f"{sum(each['rebooted'] for each in outcomes)} of {len(outcomes)} hosts rebooted"
+    summary += f", as of the run at {outcomes[0]['run_at']}" if outcomes and outcomes[0]["run_at"] else ""
     return [summary, *table, *details, *messages, f"Still open: {still_open}" if still_open else "Nothing is open."]
 
 
@@ -185,4 +193,13 @@ def _details(entry: Json) -> list[str]:
     kernel = entry["kernel"]
     packages = [f"{each['name']} {each['old'] or 'none'} -> {each['new'] or 'none'}" for each in entry["package_versions"]]
     kernels = [f"{kernel['old']} -> {kernel['new']}"] if kernel and kernel["old"] != kernel["new"] else []
-    return [*wrapped("packages", packages), *wrapped("kernel", kernels), *wrapped("migrations", list(map(describe, entry["migrations"])))]
+    return [
+        *wrapped("packages", packages),
+        *wrapped("kernel", kernels),
+        *wrapped("reboots", list(filter(None, entry["reboots"]))),
+        *wrapped("migrations", list(map(describe, entry["migrations"]))),
+        *wrapped("accepted", entry["accepted"]),
+        # A command's output precedes its conclusion. The file has the whole message.
+        *(f"  earlier failure at {each['at']}: {each['message'].splitlines()[-1]}" for each in entry["earlier_failures"]),
+        *wrapped("interrupted after", entry["interruptions"]),
+    ]

@@ -8,7 +8,7 @@ from dataclasses import asdict, replace
 
 import pytest
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Host, Node, Options, Progress
-from ansible_collections.blixard.core.plugins.module_utils._rolling_record import Record
+from ansible_collections.blixard.core.plugins.module_utils._rolling_record import Record, parse
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import forecast
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_options import read_options
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_plan import batches, quorum_obstacles
@@ -124,6 +124,13 @@ def test_the_report_has_a_row_and_the_details_of_each_host():
         "b: the host became unreachable. Bring it back, and run the playbook again",
         "Still open: b: needs a reboot: a new kernel; lost",
     ]
+
+
+def test_a_record_without_a_history_is_reported():
+    stored = {"night_started_at": 0, "started_at": 0, "updated_at": 0, "old_kernel": "6.1", "kernel": "6.1", "reboots": 1}
+    entry = outcome(HostState(host("a"), Node("A"), record=asdict(parse(stored))), 0, is_lost=False, run_at=60)
+    assert (entry["reboots"], entry["earlier_failures"], entry["interruptions"]) == ([None], [], [])
+    assert lines([entry])[0] == "1 of 1 hosts rebooted, as of the run at 1970-01-01T00:01:00+00:00"
 
 
 @pytest.mark.parametrize(
