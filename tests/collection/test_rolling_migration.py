@@ -77,12 +77,23 @@ def test_preflight_failures_are_reported_before_any_host_is_changed(
     cluster.unmovable["gpu1"] = "it has a device of its host"
     hosts.need_reboot(["node1", "node3"])
     (hosts.root / "node2" / "guests").write_text("uuid-gpu1 migrating\n5b0e legacy\n")
-    code, done = hosts.run(blixard_after_tasks="nowhere.yml")
+    report = hosts.root / "report.json"
+    report.write_text('[{"result": "done"}]')
+    code, done = hosts.run(blixard_after_tasks="nowhere.yml", blixard_report=str(report))
     assert code != 0
+    assert results(report) == ["failed"] * 3 and "running: legacy" in report.read_text()
     assert (cluster.calls, hosts.reboots) == ([], [])
     assert "missing task files" in done
     assert "node2: guests that Blixard does not manage are running: legacy" in done
     assert "node3: VM gpu1: it has a device of its host" in done
+
+
+@pytest.mark.long
+def test_a_report_without_a_directory_is_an_obstacle(cluster: SmallCluster, hosts: Hosts) -> None:
+    hosts.need_reboot(["node1"])
+    code, done = hosts.run(blixard_report=str(hosts.root / "missing" / "report.json"))
+    assert code != 0 and "blixard_report: the controller has no directory" in done, done
+    assert (cluster.calls, hosts.reboots) == ([], [])
 
 
 @pytest.mark.long

@@ -46,7 +46,8 @@ def test_the_second_run_reports_the_whole_night(tmp_path: Path) -> None:
             )
             assert not run.is_over, run.tail
             run.interrupt()
-        assert rebooted_hosts(env, before) == [FIRST] and not report.exists()
+        assert rebooted_hosts(env, before) == [FIRST]
+        assert {outcome["result"] for outcome in json.loads(report.read_text())} == {"unknown"}
 
         with lab.roll(**variables) as run:
             output = run.fails()

@@ -116,7 +116,26 @@ class ActionModule(ApiAction):
         drained = {node["name"] for node in (first.nodes if first else ()) if Node(**node).has_own_cordon}
         booting = [name for name, state in states.items() if not state.nodes and state.host.node in drained]
         responsive = [name for name, state in states.items() if state.nodes]
-        return {"responsive_host": first.host.name if first else "", "responsive_hosts": responsive, "booting_hosts": booting}
+        writes_report = bool(self._variable("blixard_report")) and not (self._task.check_mode or self._report_obstacles())
+        return {
+            "responsive_host": first.host.name if first else "",
+            "responsive_hosts": responsive,
+            "booting_hosts": booting,
+            "writes_report": writes_report,
+            "outcomes": [_rolling_report.unfinished_outcome(state, time.time()) for state in states.values() if writes_report],
+        }
+
+    def _report_obstacles(self) -> list[str]:
+        name = self._variable("blixard_report")
+        if not name:
+            return []
+        path = os.path.realpath(name)
+        directory = os.path.dirname(path)
+        if not os.path.isdir(directory):
+            return [f"blixard_report: the controller has no directory {directory}"]
+        if os.path.isdir(path) or not os.access(directory, os.W_OK | os.X_OK):
+            return [f"blixard_report: the controller cannot write the file {path}"]
+        return []
 
     def _inspect(self) -> Json:
         state = self._own_state()
@@ -164,14 +183,20 @@ class ActionModule(ApiAction):
         states = list(self._files.load(self._hosts).values())
         hosts, options = [state.host for state in states], self._options("at_once", "debian_release", "without_majority", "report_hours")
         obstacles, nodes, can_miss = self._obstacles(states, [host.node for host in hosts if host.is_due])
+        obstacles += self._report_obstacles()
         batches = [] if obstacles else _rolling_plan.batches(hosts, nodes, can_miss, options)
         stored = [records.parse(state.record) for state in states if state.record]
         night_started_at = records.night_start(stored, max(state.time for state in states), options.report_hours)
-        lock = (self._arguments.get("lock") or {}).get("lock") or {}
-        self._files.save_plan({"batches": batches, "night_started_at": night_started_at, "run_at": time.time(), "lock_owner": lock.get("owner", "")})
+        lock, run_at = (self._arguments.get("lock") or {}).get("lock") or {}, time.time()
+        self._files.save_plan({"batches": batches, "night_started_at": night_started_at, "run_at": run_at, "lock_owner": lock.get("owner", "")})
         for state in states:
             self._files.save(replace(state, nodes=[]))
-        return {"obstacles": obstacles, "batches": batches, "forecast": forecast(hosts, batches) if self._task.check_mode else []}
+        return {
+            "obstacles": obstacles,
+            "outcomes": [_rolling_report.refused_outcome(state, night_started_at, run_at, obstacles) for state in states if obstacles],
+            "batches": batches,
+            "forecast": forecast(hosts, batches) if self._task.check_mode else [],
+        }
 
     def _turn(self) -> Json:
         batch = [str(host) for host in self._arguments["batch"]]

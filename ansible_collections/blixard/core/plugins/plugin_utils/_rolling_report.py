@@ -46,6 +46,21 @@ def outcome(state: HostState, night_started_at: float, is_lost: bool, run_at: fl
     }
 
 
+def unfinished_outcome(state: HostState, run_at: float) -> Json:
+    """Return the entry that stands in the file until the run ends, so that no earlier report passes for this run's."""
+    message = "the run is in progress, was interrupted, or could not acquire the maintenance lock. The next run that ends reports the whole night"
+    return dict(outcome(state, run_at, False, run_at), result="unknown", open=["unknown"], message=message)
+
+
+def refused_outcome(state: HostState, night_started_at: float, run_at: float, obstacles: Sequence[str]) -> Json:
+    """Return a host's entry in the report of a run whose preflight checks have failed."""
+    own = [text for text in obstacles if text.startswith(f"{state.host.name}: ")]
+    result = "failed" if own else "not reached"
+    message = "the run changed no host, because these preflight checks failed: " + "; ".join(own or obstacles)
+    entry = outcome(state, night_started_at, False, run_at)
+    return dict(entry, result=result, open=[*(item for item in entry["open"] if item != entry["result"]), result], message=message)
+
+
 def _recorded(record: records.Record | None) -> Json:
     operations = sorted(record.operations.values(), key=lambda operation: operation["created_at_ms"]) if record else []
     packages = sorted(record.packages.items()) if record else []

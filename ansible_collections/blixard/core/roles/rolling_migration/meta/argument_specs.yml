@@ -286,6 +286,7 @@ argument_specs:
         description:
           - Path of a file on the controller to write the JSON report to. AWX jobs provide the
             report as the artifact C(blixard_rolling).
+          - The directory must exist. Check mode writes no file.
         type: str
         default: ""
       blixard_report_hours:

@@ -3,6 +3,12 @@
 - name: Contact the hosts
   ansible.builtin.import_tasks: contact_hosts.yml
 
+- name: Replace the report of an earlier run
+  ansible.builtin.import_tasks: write_report.yml
+  vars:
+    blixard_report_outcomes: "{{ blixard_rolling_survey.outcomes }}"
+  when: blixard_rolling_survey.writes_report
+
 # The lock precedes the inspection, in which another run's host would look like an interrupted one.
 # A named owner's lock keeps its reason and its time to live.
 - name: Acquire the maintenance lock
@@ -41,6 +47,10 @@
   environment: "{{ blixard_host_environment }}"
   run_once: true
   register: blixard_run_plan
+
+- name: Report why the run cannot start
+  ansible.builtin.include_tasks: report_obstacles.yml
+  when: blixard_run_plan.obstacles | length > 0 and not ansible_check_mode
 
 - name: Refuse to start
   ansible.builtin.include_tasks: refuse.yml

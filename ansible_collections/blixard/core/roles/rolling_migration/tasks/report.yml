@@ -28,16 +28,11 @@
     msg: "{{ blixard_run_report.lines }}"
   run_once: true
 
-- name: Write the report to a file on the controller
-  ansible.builtin.copy:
-    content: "{{ blixard_run_report.outcomes | to_nice_json }}\n"
-    dest: "{{ blixard_report | realpath }}"
-    mode: "0644"
-  delegate_to: localhost
-  become: false
-  run_once: true
-  changed_when: false
-  when: blixard_report | length > 0
+- name: Write the report
+  ansible.builtin.import_tasks: write_report.yml
+  vars:
+    blixard_report_outcomes: "{{ blixard_run_report.outcomes }}"
+  when: blixard_rolling_survey.writes_report
 
 - name: Fail if the host has failed, or is not fully patched
   ansible.builtin.fail:
