@@ -68,12 +68,19 @@ class Site:
     def run(self) -> Iterator[tuple[str, Step]]:
         self._time += 1
         self.states = {name: self._inspect(name) for name in self.machines}
-        hosts = [state.host for state in self.states.values()]
         nodes = [machine.node for machine in self.machines.values()]
         stored = [machine.record for machine in self.machines.values() if machine.record]
+        night_started_at = records.night_start(stored, self._time, self.options.report_hours)
+        first_run_at = records.first_run(stored, night_started_at, self._time)
+        self.states = {
+            name: _rolling_plan.without_fulfilled_request(state, first_run_at, self.options)
+            for name, state in self.states.items()
+        }
+        hosts = [state.host for state in self.states.values()]
         self._plan = {
             "batches": _rolling_plan.batches(hosts, nodes, 1, self.options),
-            "night_started_at": records.night_start(stored, self._time, self.options.report_hours),
+            "night_started_at": night_started_at,
+            "first_run_at": first_run_at,
             "run_at": self._time,
             "lock_owner": "run",
         }
@@ -103,7 +110,8 @@ class Site:
             was_drained=machine.node.state == "drained",
             has_baseline=machine.has_baseline,
         )
-        return HostState(host, machine.node, inspects_host=True)
+        record = machine.record and records.updated(machine.record, self._observe(machine), name)
+        return HostState(host, machine.node, record=record and asdict(record), inspects_host=True)
 
     def _situation(self, name: str) -> Situation:
         state = self.states[name] = replace(self.states[name], node=self.machines[name].node)
@@ -139,16 +147,20 @@ class Site:
 
     def _keep_record(self, machine: Machine, situation: Situation, step: Step) -> None:
         """Update the record only before a step, so that the step's effect is not yet in it."""
-        name, versions = machine.node.name, {"microcode": machine.version}
-        seen = records.Observation(self._time, str(machine.boots), "6.1", versions, self.operations)
+        name, seen = machine.node.name, self._observe(machine)
         if step.name == "record_baseline":
             machine.record = records.opened(machine.record, seen, self._plan["night_started_at"])
         if machine.record:
             record = records.updated(machine.record, seen, name)
             machine.record = records.with_progress(record, situation, self._time)
 
-    @staticmethod
-    def _reasons(machine: Machine) -> dict[str, str]:
+    def _observe(self, machine: Machine) -> records.Observation:
+        versions = {"microcode": machine.version}
+        return records.Observation(self._time, str(machine.boots), "6.1", versions, self.operations)
+
+    def _reasons(self, machine: Machine) -> dict[str, str]:
+        if self.options.reboot_reason:
+            return {"reboot-reason": self.options.reboot_reason}
         return {"microcode": "new microcode"} if machine.version != machine.running else {}
 
     def _record_baseline(self, machine: Machine) -> None:
@@ -163,7 +175,9 @@ class Site:
         return {"rc": 0}
 
     def _assess(self, machine: Machine) -> Json:
-        return {"reasons": self._reasons(machine), "outdated_vms": [], "waiting_updates": []}
+        is_spared = self.states[machine.node.name].host.has_rebooted_on_request
+        reasons = {} if is_spared else self._reasons(machine)
+        return {"reasons": reasons, "outdated_vms": [], "waiting_updates": []}
 
     _verify_reboot = _find_open_work = _assess
 

@@ -205,6 +205,22 @@ def test_host_that_does_not_come_back_is_not_reported_as_rebooted(hosts: Hosts) 
     assert "uncordon" not in done
 
 
+@pytest.mark.long
+def test_a_resumed_run_does_not_repeat_a_requested_reboot(
+    cluster: SmallCluster, hosts: Hosts
+) -> None:
+    cluster.leader = "node3"
+    tasks = hosts.root / "firmware.yml"
+    tasks.write_text("- {ansible.builtin.fail: {}, when: inventory_hostname == 'node2'}\n")
+    request = {"blixard_reboot_reason": "firmware", "blixard_reboot_check_tasks": ""}
+    code, done = hosts.run(blixard_after_tasks=str(tasks), **request)
+    assert code != 0 and hosts.reboots == ["node1", "node2"], done
+    code, done = hosts.run(**request)
+    assert (code, hosts.reboots) == (0, list(NAMES)), done
+    code, done = hosts.run(**request)
+    assert (code, hosts.reboots) == (0, [*NAMES, *NAMES]), done
+
+
 def results(report: Path) -> list[str]:
     return [item["result"] for item in json.loads(report.read_text())]
 

@@ -101,6 +101,16 @@ def test_a_damaged_host_stops_every_run_until_it_is_repaired(
     assert {entry["result"] for entry in finish(site).values()} == {"done"}
 
 
+@examples
+@given(st.integers(0, 50), st.integers(0, 50))
+def test_a_requested_reboot_is_repeated_only_after_a_complete_run(first: int, second: int) -> None:
+    site = Site(3, Options(reboot_reason="firmware"))
+    for boots, steps in enumerate((first, second), 1):
+        interrupt(site, [steps])
+        finish(site)
+        assert [machine.boots for machine in site.machines.values()] == [boots] * 3
+
+
 def test_a_late_fault_stops_the_next_disruption() -> None:
     site = Site(3, Options())
     for name, step in site.run():

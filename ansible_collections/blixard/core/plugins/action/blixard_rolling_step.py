@@ -181,14 +181,18 @@ class ActionModule(ApiAction):
 
     def _plan(self) -> Json:
         states = list(self._files.load(self._hosts).values())
-        hosts, options = [state.host for state in states], self._options("at_once", "debian_release", "without_majority", "report_hours")
+        options, run_at = self._options("at_once", "debian_release", "without_majority", "report_hours", "reboot_check_tasks"), time.time()
+        stored = [records.parse(state.record) for state in states if state.record]
+        night_started_at = records.night_start(stored, max(state.time for state in states), options.report_hours)
+        first_run_at = records.first_run(stored, night_started_at, run_at)
+        states = [_rolling_plan.without_fulfilled_request(state, first_run_at, options) for state in states]
+        hosts = [state.host for state in states]
         obstacles, nodes, can_miss = self._obstacles(states, [host.node for host in hosts if host.is_due])
         obstacles += self._report_obstacles()
         batches = [] if obstacles else _rolling_plan.batches(hosts, nodes, can_miss, options)
-        stored = [records.parse(state.record) for state in states if state.record]
-        night_started_at = records.night_start(stored, max(state.time for state in states), options.report_hours)
-        lock, run_at = (self._arguments.get("lock") or {}).get("lock") or {}, time.time()
-        self._files.save_plan({"batches": batches, "night_started_at": night_started_at, "run_at": run_at, "lock_owner": lock.get("owner", "")})
+        lock = (self._arguments.get("lock") or {}).get("lock") or {}
+        times = {"night_started_at": night_started_at, "run_at": run_at, "first_run_at": first_run_at}
+        self._files.save_plan({"batches": batches, "lock_owner": lock.get("owner", ""), **times})
         for state in states:
             self._files.save(replace(state, nodes=[]))
         return {

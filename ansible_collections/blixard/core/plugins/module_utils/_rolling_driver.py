@@ -245,7 +245,7 @@ class Driver:
         self._save_record(opens=True)
 
     def assess(self) -> Json:
-        reasons = inspection.reboot_reasons(self._shell, self._options, self._host.changes_release)
+        reasons = {} if self._host.has_rebooted_on_request else inspection.reboot_reasons(self._shell, self._options, self._host.changes_release)
         is_needless = reasons or self._situation.is_drained
         outdated = [] if is_needless else inspection.outdated_vms(self._client, self._shell, self._options, self._host)
         return {"reasons": reasons, "outdated_vms": outdated}

@@ -119,6 +119,8 @@ class Host:
     has_baseline: bool = False
     """Whether an earlier run has begun the host's turn, and the host has not passed its last comparison."""
     has_booted_since_baseline: bool = False
+    has_rebooted_on_request: bool = False
+    """Whether a run that this run resumes has already rebooted the host for the same blixard_reboot_reason."""
     obstacles: list[str] = field(default_factory=list)
 
     @property
@@ -154,6 +156,8 @@ class Turn:
     night_started_at: float = 0
     run_at: float = 0
     """When the run was planned. The records identify a run by this time."""
+    first_run_at: float = 0
+    """The `run_at` of the first of the runs that this run resumes, or else its own."""
     is_conclusion: bool = False
     """Whether all turns have ended."""
     reported_fault: str = ""

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import MIGRATION_WAYS, Json
-from ansible_collections.blixard.core.plugins.module_utils._rolling_steps import Situation
+from ansible_collections.blixard.core.plugins.module_utils._rolling_steps import Situation, next_step
 
 
 @dataclass(frozen=True)
@@ -60,6 +60,12 @@ class Record:
     """Whether a run has yet to record its end on this host. A later run that finds this set knows of an interruption."""
     interruptions: list[float] = field(default_factory=list)
     """When each interrupted run has last updated the record."""
+    first_run_at: float = 0
+    """Identifies a run together with the runs that resume it. The following fields apply only to those runs."""
+    has_failed_turn: bool = False
+    pending_request: str = ""
+    """The blixard_reboot_reason for which the host is about to reboot."""
+    fulfilled_request: str = ""
 
 
 def parse(stored: Json) -> Record:
@@ -74,6 +80,12 @@ def night_start(records: Sequence[Record], now: float, hours: float) -> float:
 
 def of_night(record: Record | None, night_started_at: float) -> Record | None:
     return record if record and (record.is_open or record.updated_at >= night_started_at) else None
+
+
+def first_run(records: Sequence[Record], night_started_at: float, run_at: float) -> float:
+    """Return the time of the run that this run resumes, or `run_at` if the earlier runs are complete."""
+    unfinished = [record for record in records if of_night(record, night_started_at) and (record.is_open or record.has_failed_turn)]
+    return max((record.first_run_at for record in unfinished), default=run_at)
 
 
 def opened(record: Record | None, seen: Observation, night_started_at: float) -> Record:
@@ -97,12 +109,19 @@ def with_interruption(record: Record) -> Record:
 def with_progress(record: Record, situation: Situation, now: float) -> Record:
     """Add what only the run knows, such as why it drains the host, how long the reboot has taken, and why it has failed."""
     progress, run_at = situation.progress, situation.turn.run_at
+    if record.first_run_at != situation.turn.first_run_at:
+        record = replace(record, first_run_at=situation.turn.first_run_at, pending_request="", fulfilled_request="")
+    # An earlier boot does not fulfil the request, because the tasks for the drained host have not run yet.
+    step = next_step(situation)
+    if step and step.stage in ("reboot", "defer_reboot") and not situation.options.detects_reboot_reasons:
+        record = replace(record, pending_request=progress.reboot_reasons.get("reboot-reason", ""))
     is_new_failure = progress.failure and all(failure["run_at"] != run_at for failure in record.failures)
     return replace(
         record,
         accepted=sorted({*record.accepted, *situation.options.accept}),
         was_resumed=record.was_resumed or situation.host.is_resumed,
         failures=[*record.failures, {"run_at": run_at, "at": now, "message": progress.failure}] if is_new_failure else record.failures,
+        has_failed_turn=bool(progress.failure) and not progress.has_passed,
         is_in_run=record.is_open and not (progress.failure or situation.has_ended("defer_reboot")),
         reboot_reasons=list(dict.fromkeys([*record.reboot_reasons, *progress.reboot_reasons.values()])),
         renewed_vms=sorted({*record.renewed_vms, *progress.renewable_vms}),
@@ -127,6 +146,8 @@ def updated(record: Record, seen: Observation, node: str) -> Record:
             if step["way"] in MIGRATION_WAYS and step["state"] == "done" and (key not in migrations or step["operation"] in listed):
                 migrations[key] = _migration(operation, step, listed.get(step["operation"]))
     has_booted = seen.boot != record.boot
+    if has_booted and record.pending_request:
+        record = replace(record, pending_request="", fulfilled_request=record.pending_request)
     # A container shows the uptime of its host, which did not boot.
     booted_at = seen.booted_at if seen.booted_at > record.updated_at else seen.time
     return replace(

@@ -7,9 +7,25 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 
+from ansible_collections.blixard.core.plugins.module_utils import _rolling_record as records
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Host, Json, Node, Options, Turn
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_state import HostState
+
+
+def without_fulfilled_request(state: HostState, first_run_at: float, options: Options) -> HostState:
+    """Spare a host the reboot for blixard_reboot_reason if a run that this run resumes has performed it.
+
+    A host with new packages keeps the reason, because the reason replaces the detection of what they need.
+    """
+    host, record = state.host, records.parse(state.record) if state.record else None
+    if not record or record.first_run_at != first_run_at or options.reboot_check_tasks or host.packages:
+        return state
+    if host.reboot_reasons != {"reboot-reason": record.fulfilled_request}:
+        return state
+    host = replace(host, reboot_reasons={}, has_rebooted_on_request=True)
+    return replace(state, host=host if host.needs_upgrade or host.outdated_vms else replace(host, drain_plan=None, drain_obstacle=""))
 
 
 def host_obstacles(states: Sequence[HostState], nodes: Sequence[Node]) -> list[str]:
@@ -89,6 +105,7 @@ def turn_of(own: HostState, plan: Json, states: Mapping[str, HostState]) -> Turn
         lock_owner=plan["lock_owner"],
         night_started_at=plan["night_started_at"],
         run_at=plan["run_at"],
+        first_run_at=plan["first_run_at"],
         is_conclusion=own.is_concluding,
         reported_fault=faults.get(own.host.name) or faults.get(own.host.node, ""),
         has_deferred_reboot=any("defer_reboot" in state.progress.stages for state in states.values()),
