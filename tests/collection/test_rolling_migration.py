@@ -297,3 +297,4 @@ def test_an_operators_cordon_during_the_run_stands(cluster: SmallCluster, hosts:
     assert (code, hosts.reboots) == (0, ["node1", "node2"]), done
     assert (cluster.nodes["node2"]["reason"], cluster.on("node2")) == ("bad DIMM", set())
     assert "Still open: node2: an operator's cordon stands (bad DIMM)" in done
+    assert "other nodes: db1. To return them, run 'blixard node return node2 --uncordon" in done

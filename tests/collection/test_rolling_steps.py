@@ -80,7 +80,9 @@ def test_an_operators_cordon_stands(
         cordoned: "bad DIMM"
     }
     assert {machine.running for machine in site.machines.values()} == {"2"}
-    assert report[cordoned]["open"] == ["an operator's cordon stands (bad DIMM)"]
+    notes = report[cordoned]["notes"]
+    assert report[cordoned]["open"] == ["an operator's cordon stands (bad DIMM)", *notes]
+    assert notes or site.places[cordoned] == cordoned
 
 
 @examples

@@ -70,7 +70,9 @@ def test_the_second_run_reports_the_whole_night(tmp_path: Path) -> None:
             assert outcome["rebooted"] and microcode.name in outcome["why"][0]
         waiting = f"1 update held back: {held.name} {held.version} (on hold)"
         cordon = "an operator's cordon stands (bad DIMM)"
-        assert [outcome["open"] for outcome in outcomes] == [[waiting], [], [cordon]]
+        (absent,) = outcomes[2]["notes"]
+        assert "guest3" in absent and f"blixard node return {THIRD} --uncordon --all" in absent
+        assert [outcome["open"] for outcome in outcomes] == [[waiting], [], [cordon, absent]]
         assert f"Still open: {FIRST}: {waiting}. {THIRD}: {cordon}" in output
         reported = [
             (each["vm"], each["source"], each["target"], each["downtime_ms"])

@@ -25,6 +25,7 @@ def outcome(state: HostState, night_started_at: float, is_lost: bool, run_at: fl
     unmovable = progress.unmovable_vms if "assess" in progress.stages else host.unmovable_vms
     still_outdated = [] if progress.reboot_reasons else sorted(set(outdated) & set(unmovable))
     result = "lost" if is_lost else _result(state, has_record=record is not None)
+    notes = [*progress.notes, *_absent_vms_notes(state, record)]
     return {
         "host": host.name,
         "node": host.node,
@@ -40,8 +41,8 @@ def outcome(state: HostState, night_started_at: float, is_lost: bool, run_at: fl
         ],
         **_recorded(record),
         "waiting_updates": [{key: update[key] for key in ("name", "old", "new", "reason")} for update in waiting],
-        "open": _open_items(state, result, still_outdated),
-        "notes": progress.notes,
+        "open": _open_items(state, result, still_outdated, notes),
+        "notes": notes,
         "message": _message(state, result),
     }
 
@@ -81,6 +82,14 @@ def _recorded(record: records.Record | None) -> Json:
         "return_seconds": sum(map(_seconds, returns)),
         "migrations": sorted(record.migrations.values(), key=lambda each: each["started_at_ms"]) if record else [],
     }
+
+
+def _absent_vms_notes(state: HostState, record: records.Record | None) -> list[str]:
+    """Name the VMs that the night's drains have moved from a node that an operator's cordon keeps out of service."""
+    migrations = sorted(record.migrations.values(), key=lambda each: each["started_at_ms"]) if record and state.node.has_operator_cordon else []
+    last_directions = {each["vm"]: each["direction"] for each in migrations}
+    names = ", ".join(sorted(vm for vm, direction in last_directions.items() if direction == "away"))
+    return [f"these VMs stay on other nodes: {names}. To return them, run 'blixard node return {state.host.node} --uncordon --all'"] if names else []
 
 
 def _timestamp(seconds: float) -> str:
@@ -128,7 +137,7 @@ def fails_run(state: HostState) -> bool:
     return bool(progress.failure or is_unfinished or progress.remaining_reasons or _unaccepted_updates(state))
 
 
-def _open_items(state: HostState, result: str, still_outdated: list[str]) -> list[str]:
+def _open_items(state: HostState, result: str, still_outdated: list[str], notes: list[str]) -> list[str]:
     host, node = state.host, state.node
     items = [held_back(_waiting_updates(state))]
     if host.packages and not {"upgrade", "drained_upgrade", "release"} & set(state.progress.stages):
@@ -138,7 +147,7 @@ def _open_items(state: HostState, result: str, still_outdated: list[str]) -> lis
         items.append("these VMs cannot migrate, and keep their outdated QEMU until you restart them: " + ", ".join(still_outdated))
     if node.has_operator_cordon:
         items.append(f"an operator's cordon stands ({node.reason or 'no reason was given'})")
-    items += state.progress.notes
+    items += notes
     return list(filter(None, items)) + ([result] if result in ("failed", "stopped", "lost", "not reached", "not approved") else [])
 
 
