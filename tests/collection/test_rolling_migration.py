@@ -233,7 +233,8 @@ def test_a_host_that_the_approved_plan_omits_is_not_changed(
     hosts.need_reboot(["node1", "node2"])
     code, done = hosts.run(blixard_approved_hosts=[])
     assert code != 0 and (cluster.calls, hosts.reboots) == ([], []), done
-    code, done = hosts.run("-e", "blixard_approved_hosts=node2,node3", blixard_report=str(report))
+    code, done = hosts.run("-e", "blixard_approved_hosts=node2,node9", blixard_report=str(report))
+    assert "not in the inventory: node9" in " ".join(done.split())
     assert code != 0 and "the approved plan omits it" in done, done
     assert (hosts.reboots, results(report)) == (
         ["node2"],

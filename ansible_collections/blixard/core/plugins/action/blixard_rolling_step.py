@@ -38,7 +38,7 @@ from ansible_collections.blixard.core.plugins.module_utils._rolling_steps import
 )
 from ansible_collections.blixard.core.plugins.plugin_utils import _heartbeat, _rolling_plan, _rolling_report
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
-from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import forecast
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import approval_warnings, forecast, update_warnings
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_options import HOOKS, read_options
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_state import HostState, RunFiles, parse_state
 
@@ -195,11 +195,13 @@ class ActionModule(ApiAction):
         self._files.save_plan({"batches": batches, "lock_owner": lock.get("owner", ""), **times})
         for state in states:
             self._files.save(replace(state, nodes=[]))
+        warnings = approval_warnings(self._options("approved_hosts").approved_hosts or [], self._variables["groups"]["all"])
         return {
+            "warnings": warnings,
             "obstacles": obstacles,
             "outcomes": [_rolling_report.refused_outcome(state, night_started_at, run_at, obstacles) for state in states if obstacles],
             "batches": batches,
-            "forecast": forecast(hosts, batches) if self._task.check_mode else [],
+            "forecast": [*forecast(hosts, batches), *update_warnings(states), *warnings] if self._task.check_mode else [],
         }
 
     def _turn(self) -> Json:

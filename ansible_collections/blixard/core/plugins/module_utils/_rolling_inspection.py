@@ -91,7 +91,7 @@ def inspect(client: Client, shell: HostShell, options: Options, request: Json) -
     if host.has_guests and (host.reboot_reasons or host.needs_upgrade or host.outdated_vms):
         try:
             drain = cluster.plan_drain(client, node.name, options)
-            host = replace(host, drain_plan=drain["operation"])
+            host = replace(host, drain_plan=drain["operation"], drain_warnings=drain.get("warnings", []))
         except ApiError as error:
             host = replace(host, drain_obstacle=error.message)
     return {

@@ -112,6 +112,7 @@ class Host:
     outdated_vms: list[str] = field(default_factory=list)
     pinned_vms: list[str] = field(default_factory=list)
     drain_plan: Json | None = None
+    drain_warnings: list[str] = field(default_factory=list)
     drain_obstacle: str = ""
     is_resumed: bool = False
     """Whether an earlier run has left the node cordoned."""

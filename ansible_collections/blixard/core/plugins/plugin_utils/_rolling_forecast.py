@@ -6,10 +6,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import MIGRATION_WAYS, Host, Json
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_report import unaccepted_updates
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_state import HostState
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_text import (
     RESUMED_REASON,
     counted,
@@ -30,12 +32,29 @@ def forecast(hosts: Sequence[Host], batches: Sequence[Sequence[str]]) -> list[st
         lines.append(f"{host.name}: {_reasons(host)}")
         lines += wrapped("packages", sorted(host.packages))
         lines += [f"  {held_back(host.waiting_updates)}"] if host.waiting_updates else []
-        lines += [f"  {_describe_step(step)}" for step in _steps(host)]
+        for step in _steps(host):
+            lines.append(f"  {_describe_step(step)}")
+            # The cluster appends a migration's warnings, such as dropped connections, to the reason for its target.
+            lines += [f"    {part}" for part in step["reason"].split("; ") if part and step["way"] in MIGRATION_WAYS]
+        lines += [f"  warning: {text}" for text in host.drain_warnings if host.drain_plan]
     if any(map(_steps, due)):
         lines += ["", "Totals for each value of blixard_return:"]
         lines += [f"  {which + ':':7} {_totals(due, which)}" for which in ("all", "pinned", "none")]
         lines += [] if _rate(due) else ["The duration is unknown, because the cluster has not measured a comparable migration."]
     return lines
+
+
+def update_warnings(states: Sequence[HostState]) -> list[str]:
+    """Announce that waiting updates will fail the run, and how to accept them."""
+    affected = [state for state in states if unaccepted_updates(state)]
+    ids = [*(each for state in affected for each in state.accept), *(each for state in affected for each in unaccepted_updates(state))]
+    names, advice = ", ".join(state.host.name for state in affected), "-e blixard_accept=" + ",".join(dict.fromkeys(ids))
+    return [f"The run will fail at its end, because updates are held back on {names}. If this is intended, run it with {advice}"] if affected else []
+
+
+def approval_warnings(approved: Sequence[str], inventory: Collection[str]) -> list[str]:
+    unknown = ", ".join(name for name in approved if name not in inventory)
+    return [f"blixard_approved_hosts names hosts that are not in the inventory: {unknown}"] if unknown else []
 
 
 def _reasons(host: Host) -> str:

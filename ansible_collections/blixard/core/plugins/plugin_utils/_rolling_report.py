@@ -125,7 +125,7 @@ def _result(state: HostState, has_record: bool) -> str:
     return "done" if progress.has_passed or has_record else "nothing to do"
 
 
-def _unaccepted_updates(state: HostState) -> list[str]:
+def unaccepted_updates(state: HostState) -> list[str]:
     """Return the IDs of the waiting updates that fail the run. Phasing ends unaided, and Blixard has its own playbook."""
     ids = [f"update/{update['name']}" for update in _waiting_updates(state) if update["cause"] != "phased" and update["name"] != "blixard"]
     return [each for each in ids if each not in state.accept]
@@ -134,7 +134,7 @@ def _unaccepted_updates(state: HostState) -> list[str]:
 def fails_run(state: HostState) -> bool:
     progress = state.progress
     is_unfinished = state.host.has_work and not progress.has_passed
-    return bool(progress.failure or is_unfinished or progress.remaining_reasons or _unaccepted_updates(state))
+    return bool(progress.failure or is_unfinished or progress.remaining_reasons or unaccepted_updates(state))
 
 
 def _open_items(state: HostState, result: str, still_outdated: list[str], notes: list[str]) -> list[str]:
@@ -166,7 +166,7 @@ def _message(state: HostState, result: str) -> str:
             "Ansible runs on this host, so the host reboots in a minute if the quorum still allows it. "
             "Run the playbook again afterwards to return the host to service"
         )
-    if ids := _unaccepted_updates(state):
+    if ids := unaccepted_updates(state):
         return "updates are waiting. If this is intended, run the playbook with -e blixard_accept=" + ",".join([*state.accept, *ids])
     return "the host needs a further reboot. Run the playbook again" if progress.remaining_reasons else ""
 

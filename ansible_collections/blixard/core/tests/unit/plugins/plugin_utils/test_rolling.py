@@ -9,7 +9,7 @@ from dataclasses import asdict, replace
 import pytest
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Host, Node, Options, Progress
 from ansible_collections.blixard.core.plugins.module_utils._rolling_record import Record, parse
-from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import forecast
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import approval_warnings, forecast, update_warnings
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_options import read_options
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_plan import batches, quorum_obstacles
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_report import fails_run, lines, outcome
@@ -93,6 +93,24 @@ def test_the_plan_names_packages_and_held_updates():
     ]
     assert "rebooted for its new kernel" in forecast([replace(upgrade, packages=["linux-image-amd64"])], [["a"]])[0]
     assert forecast([replace(upgrade, needs_upgrade=False)], []) == ["a: 1 update held back: ssl 2 (on hold)"]
+
+
+def test_the_plan_has_the_warnings_of_a_drain():
+    drain = plan(("web1", "B"))
+    drain["steps"][0]["reason"] = "it has room; open connections will be dropped"
+    said = forecast([host("a", drain_plan=drain, drain_warnings=["the link is slow"])], [["a"]])
+    assert said[2:5] == ["    it has room", "    open connections will be dropped", "  warning: the link is slow"]
+
+
+def test_the_plan_announces_that_a_held_update_fails_the_run():
+    state = HostState(host("a", waiting_updates=[HELD]), Node("A"), accept=["kvm"])
+    assert update_warnings([state])[0].endswith("-e blixard_accept=kvm,update/ssl")
+    assert not update_warnings([replace(state, accept=["update/ssl"])])
+
+
+def test_an_unknown_approved_host_is_named():
+    assert approval_warnings(["a", "typo"], ["a", "b"])[0].endswith("inventory: typo")
+    assert not approval_warnings(["a"], ["a", "b"])
 
 
 def test_a_held_update_fails_the_run_unless_it_is_accepted():
