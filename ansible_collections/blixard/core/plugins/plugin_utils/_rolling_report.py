@@ -41,7 +41,7 @@ def outcome(state: HostState, night_started_at: float, is_lost: bool, run_at: fl
         ],
         **_recorded(record),
         "waiting_updates": [{key: update[key] for key in ("name", "old", "new", "reason")} for update in waiting],
-        "open": _open_items(state, result, still_outdated, notes),
+        "open": _open_items(state, record, result, still_outdated, notes),
         "notes": notes,
         "message": _message(state, result),
     }
@@ -137,11 +137,15 @@ def fails_run(state: HostState) -> bool:
     return bool(progress.failure or is_unfinished or progress.remaining_reasons or unaccepted_updates(state))
 
 
-def _open_items(state: HostState, result: str, still_outdated: list[str], notes: list[str]) -> list[str]:
+def _open_items(state: HostState, record: records.Record | None, result: str, still_outdated: list[str], notes: list[str]) -> list[str]:
     host, node = state.host, state.node
     items = [held_back(_waiting_updates(state))]
     if host.packages and not {"upgrade", "drained_upgrade", "release"} & set(state.progress.stages):
-        items.append("not upgraded: " + ", ".join(sorted(host.packages)))
+        # dpkg shows the new version of a package even if its configuration has failed.
+        has_failed = state.progress.failed_stage in ("upgrade", "drained_upgrade", "release")
+        changed = set(host.packages) & set(record.packages if record and has_failed else ())
+        groups = {"possibly not fully installed": changed, "not upgraded": set(host.packages) - changed}
+        items += [f"{title}: {', '.join(sorted(names))}" for title, names in groups.items() if names]
     items += [f"needs a reboot: {reason}" for reason in _pending_reasons(state)]
     if still_outdated:
         items.append("these VMs cannot migrate, and keep their outdated QEMU until you restart them: " + ", ".join(still_outdated))

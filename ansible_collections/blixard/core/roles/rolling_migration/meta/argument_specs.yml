@@ -270,7 +270,7 @@ argument_specs:
         description:
           - Which VMs migrate back to a host when it returns to service.
           - V(all) selects the VMs that the drain migrated away, so that the run leaves the VMs where it found them.
-            V(pinned) selects only the VMs that were explicitly placed on the host.
+            V(pinned) selects only the VMs that were explicitly placed on the host. With V(none), no VM migrates back.
           - A VM that cannot migrate back keeps running on its current node, and is listed in the
             report.
         type: str

@@ -144,6 +144,13 @@ def test_the_report_has_a_row_and_the_details_of_each_host():
     ]
 
 
+def test_a_package_that_a_failed_upgrade_has_changed_is_not_called_not_upgraded():
+    record = asdict(Record(0, 0, 0, "6.1", "6.1", packages={"bad": ["1", "2"]}))
+    progress = Progress(failure="postinst", failed_stage="upgrade")
+    state = HostState(host("a", reboot_reasons={}, packages=["bad", "later"]), Node("A"), progress=progress, record=record)
+    assert outcome(state, 0, is_lost=False)["open"] == ["possibly not fully installed: bad", "not upgraded: later", "failed"]
+
+
 def test_a_record_without_a_history_is_reported():
     stored = {"night_started_at": 0, "started_at": 0, "updated_at": 0, "old_kernel": "6.1", "kernel": "6.1", "reboots": 1}
     entry = outcome(HostState(host("a"), Node("A"), record=asdict(parse(stored))), 0, is_lost=False, run_at=60)
