@@ -150,7 +150,7 @@ class Site:
         name, seen = machine.node.name, self._observe(machine)
         if step.name == "record_baseline":
             machine.record = records.opened(machine.record, seen, self._plan["night_started_at"])
-        if machine.record:
+        if machine.record and (step.name == "record_baseline" or situation.has_ended("baseline")):
             record = records.updated(machine.record, seen, name)
             machine.record = records.with_progress(record, situation, self._time)
 

@@ -188,7 +188,7 @@ def test_the_report_keeps_the_history_of_the_night() -> None:
         assert (entry["result"], entry["resumed"]) == ("done", True)
         assert entry["accepted"] == ["watchdog"]
         assert [each["message"] for each in entry["earlier_failures"]] == ["not fully installed: a"]
-        assert (len(entry["interruptions"]), len(set(entry["reboots"]))) == (1, 2)
+        assert (len(entry["interruptions"]), len(entry["reboots"])) == (1, 2)
 
 
 def test_a_finished_night_is_not_reported_again() -> None:
