@@ -35,7 +35,7 @@ def forecast(hosts: Sequence[Host], batches: Sequence[Sequence[str]]) -> list[st
         for step in _steps(host):
             lines.append(f"  {_describe_step(step)}")
             # The cluster appends a migration's warnings, such as dropped connections, to the reason for its target.
-            lines += [f"    {part}" for part in step["reason"].split("; ") if part and step["way"] in MIGRATION_WAYS]
+            lines += [f"    {note}" for note in step["reason"].split("; ")[1:] if step["way"] in MIGRATION_WAYS]
         lines += [f"  warning: {text}" for text in host.drain_warnings if host.drain_plan]
     if any(map(_steps, due)):
         lines += ["", "Totals for each value of blixard_return:"]

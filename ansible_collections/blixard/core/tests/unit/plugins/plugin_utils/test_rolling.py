@@ -99,7 +99,7 @@ def test_the_plan_has_the_warnings_of_a_drain():
     drain = plan(("web1", "B"))
     drain["steps"][0]["reason"] = "it has room; open connections will be dropped"
     said = forecast([host("a", drain_plan=drain, drain_warnings=["the link is slow"])], [["a"]])
-    assert said[2:5] == ["    it has room", "    open connections will be dropped", "  warning: the link is slow"]
+    assert said[2:4] == ["    open connections will be dropped", "  warning: the link is slow"]
 
 
 def test_the_plan_announces_that_a_held_update_fails_the_run():
