@@ -108,7 +108,7 @@ argument_specs:
             detects this.
           - Detection covers C(/run/reboot-required), a newer kernel, new microcode, a rebuilt initramfs,
             and replaced libraries that services or guests still use.
-          - A run that resumes an interrupted or failed run skips the reboots that were already done for the same reason.
+          - A resumed run skips the reboots that the interrupted or failed run has done for the same reason.
         type: str
       blixard_reboot_check_tasks:
         description: >-
