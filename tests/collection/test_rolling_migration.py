@@ -63,7 +63,10 @@ def test_run_is_planned_executed_and_idempotent(cluster: SmallCluster, hosts: Ho
     code, again = hosts.run(blixard_report=str(report))
     assert code == 0, again
     assert again.count("changed=0 failed=0") == len(NAMES)
-    assert {item["host"]: item for item in json.loads(report.read_text())} == outcomes
+    for item in json.loads(report.read_text()):
+        earlier = outcomes[item["host"]]
+        assert item["run_at"] > earlier["run_at"]
+        assert item == earlier | {"run_at": item["run_at"]}
 
 
 @pytest.mark.long
@@ -74,12 +77,23 @@ def test_preflight_failures_are_reported_before_any_host_is_changed(
     cluster.unmovable["gpu1"] = "it has a device of its host"
     hosts.need_reboot(["node1", "node3"])
     (hosts.root / "node2" / "guests").write_text("uuid-gpu1 migrating\n5b0e legacy\n")
-    code, done = hosts.run(blixard_after_tasks="nowhere.yml")
+    report = hosts.root / "report.json"
+    report.write_text('[{"result": "done"}]')
+    code, done = hosts.run(blixard_after_tasks="nowhere.yml", blixard_report=str(report))
     assert code != 0
+    assert results(report) == ["failed"] * 3 and "running: legacy" in report.read_text()
     assert (cluster.calls, hosts.reboots) == ([], [])
     assert "missing task files" in done
     assert "node2: guests that Blixard does not manage are running: legacy" in done
     assert "node3: VM gpu1: it has a device of its host" in done
+
+
+@pytest.mark.long
+def test_a_report_without_a_directory_is_an_obstacle(cluster: SmallCluster, hosts: Hosts) -> None:
+    hosts.need_reboot(["node1"])
+    code, done = hosts.run(blixard_report=str(hosts.root / "missing" / "report.json"))
+    assert code != 0 and "blixard_report: the controller has no directory" in done, done
+    assert (cluster.calls, hosts.reboots) == ([], [])
 
 
 @pytest.mark.long
@@ -119,6 +133,8 @@ def test_failed_host_stops_the_run_and_the_next_run_resumes_there(
     code, done = hosts.run()
     assert code == 0, done
     assert hosts.reboots == ["node2", "node1"]
+    assert len(re.findall("earlier failure at .*no such device", done)) == 2
+    assert "interrupted after" not in done
     assert {node["state"] for node in cluster.nodes.values()} == {"active"}
 
 
@@ -189,6 +205,22 @@ def test_host_that_does_not_come_back_is_not_reported_as_rebooted(hosts: Hosts) 
     assert "uncordon" not in done
 
 
+@pytest.mark.long
+def test_a_resumed_run_does_not_repeat_a_requested_reboot(
+    cluster: SmallCluster, hosts: Hosts
+) -> None:
+    cluster.leader = "node3"
+    tasks = hosts.root / "firmware.yml"
+    tasks.write_text("- {ansible.builtin.fail: {}, when: inventory_hostname == 'node2'}\n")
+    request = {"blixard_reboot_reason": "firmware", "blixard_reboot_check_tasks": ""}
+    code, done = hosts.run(blixard_after_tasks=str(tasks), **request)
+    assert code != 0 and hosts.reboots == ["node1", "node2"], done
+    code, done = hosts.run(**request)
+    assert (code, hosts.reboots) == (0, list(NAMES)), done
+    code, done = hosts.run(**request)
+    assert (code, hosts.reboots) == (0, [*NAMES, *NAMES]), done
+
+
 def results(report: Path) -> list[str]:
     return [item["result"] for item in json.loads(report.read_text())]
 
@@ -201,7 +233,8 @@ def test_a_host_that_the_approved_plan_omits_is_not_changed(
     hosts.need_reboot(["node1", "node2"])
     code, done = hosts.run(blixard_approved_hosts=[])
     assert code != 0 and (cluster.calls, hosts.reboots) == ([], []), done
-    code, done = hosts.run("-e", "blixard_approved_hosts=node2,node3", blixard_report=str(report))
+    code, done = hosts.run("-e", "blixard_approved_hosts=node2,node9", blixard_report=str(report))
+    assert "not in the inventory: node9" in " ".join(done.split())
     assert code != 0 and "the approved plan omits it" in done, done
     assert (hosts.reboots, results(report)) == (
         ["node2"],
@@ -265,3 +298,4 @@ def test_an_operators_cordon_during_the_run_stands(cluster: SmallCluster, hosts:
     assert (code, hosts.reboots) == (0, ["node1", "node2"]), done
     assert (cluster.nodes["node2"]["reason"], cluster.on("node2")) == ("bad DIMM", set())
     assert "Still open: node2: an operator's cordon stands (bad DIMM)" in done
+    assert "other nodes: db1. To return them, run 'blixard node return node2 --uncordon" in done

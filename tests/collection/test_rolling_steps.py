@@ -80,7 +80,9 @@ def test_an_operators_cordon_stands(
         cordoned: "bad DIMM"
     }
     assert {machine.running for machine in site.machines.values()} == {"2"}
-    assert report[cordoned]["open"] == ["an operator's cordon stands (bad DIMM)"]
+    notes = report[cordoned]["notes"]
+    assert report[cordoned]["open"] == ["an operator's cordon stands (bad DIMM)", *notes]
+    assert notes or site.places[cordoned] == cordoned
 
 
 @examples
@@ -99,6 +101,16 @@ def test_a_damaged_host_stops_every_run_until_it_is_repaired(
     assert not untouched & {name for name, step in site.run() if step.name in DISRUPTIONS}
     site.machines[damaged].is_damaged = False
     assert {entry["result"] for entry in finish(site).values()} == {"done"}
+
+
+@examples
+@given(st.integers(0, 50), st.integers(0, 50))
+def test_a_requested_reboot_is_repeated_only_after_a_complete_run(first: int, second: int) -> None:
+    site = Site(3, Options(reboot_reason="firmware"))
+    for boots, steps in enumerate((first, second), 1):
+        interrupt(site, [steps])
+        finish(site)
+        assert [machine.boots for machine in site.machines.values()] == [boots] * 3
 
 
 def test_a_late_fault_stops_the_next_disruption() -> None:
@@ -162,6 +174,21 @@ def test_a_canary_that_passes_with_other_nodes_blames_the_first_peer() -> None:
         "failed",
     ]
     assert [each.node.state for each in site.machines.values()] == ["active", "active", "cordoned"]
+
+
+def test_the_report_keeps_the_history_of_the_night() -> None:
+    site = Site(3, Options(accept=["watchdog"]))
+    site.results["upgrade_packages"] = {"rc": 1, "stderr": "not fully installed: a"}
+    assert finish(site)["n1"]["earlier_failures"] == []
+    site.results, site.options = {}, Options()
+    next(step for _name, step in site.run() if step.name == "wait_for_host")
+    site.machines["n1"].running = "1"  # needs a second reboot
+    for _ in range(2):
+        entry = finish(site)["n1"]
+        assert (entry["result"], entry["resumed"]) == ("done", True)
+        assert entry["accepted"] == ["watchdog"]
+        assert [each["message"] for each in entry["earlier_failures"]] == ["not fully installed: a"]
+        assert (len(entry["interruptions"]), len(entry["reboots"])) == (1, 2)
 
 
 def test_a_finished_night_is_not_reported_again() -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import time
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
@@ -37,7 +38,7 @@ from ansible_collections.blixard.core.plugins.module_utils._rolling_steps import
 )
 from ansible_collections.blixard.core.plugins.plugin_utils import _heartbeat, _rolling_plan, _rolling_report
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
-from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import forecast
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import approval_warnings, forecast, update_warnings
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_options import HOOKS, read_options
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_state import HostState, RunFiles, parse_state
 
@@ -115,7 +116,26 @@ class ActionModule(ApiAction):
         drained = {node["name"] for node in (first.nodes if first else ()) if Node(**node).has_own_cordon}
         booting = [name for name, state in states.items() if not state.nodes and state.host.node in drained]
         responsive = [name for name, state in states.items() if state.nodes]
-        return {"responsive_host": first.host.name if first else "", "responsive_hosts": responsive, "booting_hosts": booting}
+        writes_report = bool(self._variable("blixard_report")) and not (self._task.check_mode or self._report_obstacles())
+        return {
+            "responsive_host": first.host.name if first else "",
+            "responsive_hosts": responsive,
+            "booting_hosts": booting,
+            "writes_report": writes_report,
+            "outcomes": [_rolling_report.unfinished_outcome(state, time.time()) for state in states.values() if writes_report],
+        }
+
+    def _report_obstacles(self) -> list[str]:
+        name = self._variable("blixard_report")
+        if not name:
+            return []
+        path = os.path.realpath(name)
+        directory = os.path.dirname(path)
+        if not os.path.isdir(directory):
+            return [f"blixard_report: the controller has no directory {directory}"]
+        if os.path.isdir(path) or not os.access(directory, os.W_OK | os.X_OK):
+            return [f"blixard_report: the controller cannot write the file {path}"]
+        return []
 
     def _inspect(self) -> Json:
         state = self._own_state()
@@ -161,16 +181,28 @@ class ActionModule(ApiAction):
 
     def _plan(self) -> Json:
         states = list(self._files.load(self._hosts).values())
-        hosts, options = [state.host for state in states], self._options("at_once", "debian_release", "without_majority", "report_hours")
-        obstacles, nodes, can_miss = self._obstacles(states, [host.node for host in hosts if host.is_due])
-        batches = [] if obstacles else _rolling_plan.batches(hosts, nodes, can_miss, options)
+        options, run_at = self._options("at_once", "debian_release", "without_majority", "report_hours", "reboot_check_tasks"), time.time()
         stored = [records.parse(state.record) for state in states if state.record]
         night_started_at = records.night_start(stored, max(state.time for state in states), options.report_hours)
+        first_run_at = records.first_run(stored, night_started_at, run_at)
+        states = [_rolling_plan.without_fulfilled_request(state, first_run_at, options) for state in states]
+        hosts = [state.host for state in states]
+        obstacles, nodes, can_miss = self._obstacles(states, [host.node for host in hosts if host.is_due])
+        obstacles += self._report_obstacles()
+        batches = [] if obstacles else _rolling_plan.batches(hosts, nodes, can_miss, options)
         lock = (self._arguments.get("lock") or {}).get("lock") or {}
-        self._files.save_plan({"batches": batches, "night_started_at": night_started_at, "lock_owner": lock.get("owner", "")})
+        times = {"night_started_at": night_started_at, "run_at": run_at, "first_run_at": first_run_at}
+        self._files.save_plan({"batches": batches, "lock_owner": lock.get("owner", ""), **times})
         for state in states:
             self._files.save(replace(state, nodes=[]))
-        return {"obstacles": obstacles, "batches": batches, "forecast": forecast(hosts, batches) if self._task.check_mode else []}
+        warnings = approval_warnings(self._options("approved_hosts").approved_hosts or [], self._variables["groups"]["all"])
+        return {
+            "warnings": warnings,
+            "obstacles": obstacles,
+            "outcomes": [_rolling_report.refused_outcome(state, night_started_at, run_at, obstacles) for state in states if obstacles],
+            "batches": batches,
+            "forecast": [*forecast(hosts, batches), *update_warnings(states), *warnings] if self._task.check_mode else [],
+        }
 
     def _turn(self) -> Json:
         batch = [str(host) for host in self._arguments["batch"]]
@@ -255,7 +287,7 @@ class ActionModule(ApiAction):
 
     def _report(self) -> Json:
         states, plan = self._files.load(self._variables["ansible_play_hosts_all"]), self._files.load_plan()
-        outcomes = [_rolling_report.outcome(state, plan["night_started_at"], name in self._lost) for name, state in states.items()]
+        outcomes = [_rolling_report.outcome(state, plan["night_started_at"], name in self._lost, plan["run_at"]) for name, state in states.items()]
         busy = {name: state.tracked_tasks if name in self._lost else state.progress.running_tasks for name, state in states.items()}
         busy = {name: tasks for name, tasks in busy.items() if tasks}
         warning = "{0} may still be running a command of {1}. Do not reboot the host until the command has ended."

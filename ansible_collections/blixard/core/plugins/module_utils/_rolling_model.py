@@ -112,6 +112,7 @@ class Host:
     outdated_vms: list[str] = field(default_factory=list)
     pinned_vms: list[str] = field(default_factory=list)
     drain_plan: Json | None = None
+    drain_warnings: list[str] = field(default_factory=list)
     drain_obstacle: str = ""
     is_resumed: bool = False
     """Whether an earlier run has left the node cordoned."""
@@ -119,6 +120,8 @@ class Host:
     has_baseline: bool = False
     """Whether an earlier run has begun the host's turn, and the host has not passed its last comparison."""
     has_booted_since_baseline: bool = False
+    has_rebooted_on_request: bool = False
+    """Whether a run that this run resumes has already rebooted the host for the same blixard_reboot_reason."""
     obstacles: list[str] = field(default_factory=list)
 
     @property
@@ -152,6 +155,10 @@ class Turn:
     """The hosts that have passed their checks, with what is needed to compare them again."""
     lock_owner: str = ""
     night_started_at: float = 0
+    run_at: float = 0
+    """When the run was planned. The records identify a run by this time."""
+    first_run_at: float = 0
+    """The `run_at` of the first of the runs that this run resumes, or else its own."""
     is_conclusion: bool = False
     """Whether all turns have ended."""
     reported_fault: str = ""

@@ -108,6 +108,7 @@ argument_specs:
             detects this.
           - Detection covers C(/run/reboot-required), a newer kernel, new microcode, a rebuilt initramfs,
             and replaced libraries that services or guests still use.
+          - A resumed run skips the reboots that the interrupted or failed run has done for the same reason.
         type: str
       blixard_reboot_check_tasks:
         description: >-
@@ -269,7 +270,7 @@ argument_specs:
         description:
           - Which VMs migrate back to a host when it returns to service.
           - V(all) selects the VMs that the drain migrated away, so that the run leaves the VMs where it found them.
-            V(pinned) selects only the VMs that were explicitly placed on the host.
+            V(pinned) selects only the VMs that were explicitly placed on the host. With V(none), no VM migrates back.
           - A VM that cannot migrate back keeps running on its current node, and is listed in the
             report.
         type: str
@@ -286,6 +287,7 @@ argument_specs:
         description:
           - Path of a file on the controller to write the JSON report to. AWX jobs provide the
             report as the artifact C(blixard_rolling).
+          - The directory must exist. Check mode writes no file.
         type: str
         default: ""
       blixard_report_hours:

@@ -8,8 +8,8 @@ from dataclasses import asdict, replace
 
 import pytest
 from ansible_collections.blixard.core.plugins.module_utils._rolling_model import Host, Node, Options, Progress
-from ansible_collections.blixard.core.plugins.module_utils._rolling_record import Record
-from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import forecast
+from ansible_collections.blixard.core.plugins.module_utils._rolling_record import Record, parse
+from ansible_collections.blixard.core.plugins.plugin_utils._rolling_forecast import approval_warnings, forecast, update_warnings
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_options import read_options
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_plan import batches, quorum_obstacles
 from ansible_collections.blixard.core.plugins.plugin_utils._rolling_report import fails_run, lines, outcome
@@ -95,6 +95,24 @@ def test_the_plan_names_packages_and_held_updates():
     assert forecast([replace(upgrade, needs_upgrade=False)], []) == ["a: 1 update held back: ssl 2 (on hold)"]
 
 
+def test_the_plan_has_the_warnings_of_a_drain():
+    drain = plan(("web1", "B"))
+    drain["steps"][0]["reason"] = "it has room; open connections will be dropped"
+    said = forecast([host("a", drain_plan=drain, drain_warnings=["the link is slow"])], [["a"]])
+    assert said[2:4] == ["    open connections will be dropped", "  warning: the link is slow"]
+
+
+def test_the_plan_announces_that_a_held_update_fails_the_run():
+    state = HostState(host("a", waiting_updates=[HELD]), Node("A"), accept=["kvm"])
+    assert update_warnings([state])[0].endswith("-e blixard_accept=kvm,update/ssl")
+    assert not update_warnings([replace(state, accept=["update/ssl"])])
+
+
+def test_an_unknown_approved_host_is_named():
+    assert approval_warnings(["a", "typo"], ["a", "b"])[0].endswith("inventory: typo")
+    assert not approval_warnings(["a"], ["a", "b"])
+
+
 def test_a_held_update_fails_the_run_unless_it_is_accepted():
     state = HostState(host("a", reboot_reasons={}, waiting_updates=[HELD]), Node("A"))
     accepted = replace(state, accept=["update/ssl"])
@@ -124,6 +142,20 @@ def test_the_report_has_a_row_and_the_details_of_each_host():
         "b: the host became unreachable. Bring it back, and run the playbook again",
         "Still open: b: needs a reboot: a new kernel; lost",
     ]
+
+
+def test_a_package_that_a_failed_upgrade_has_changed_is_not_called_not_upgraded():
+    record = asdict(Record(0, 0, 0, "6.1", "6.1", packages={"bad": ["1", "2"]}))
+    progress = Progress(failure="postinst", failed_stage="upgrade")
+    state = HostState(host("a", reboot_reasons={}, packages=["bad", "later"]), Node("A"), progress=progress, record=record)
+    assert outcome(state, 0, is_lost=False)["open"] == ["possibly not fully installed: bad", "not upgraded: later", "failed"]
+
+
+def test_a_record_without_a_history_is_reported():
+    stored = {"night_started_at": 0, "started_at": 0, "updated_at": 0, "old_kernel": "6.1", "kernel": "6.1", "reboots": 1}
+    entry = outcome(HostState(host("a"), Node("A"), record=asdict(parse(stored))), 0, is_lost=False, run_at=60)
+    assert (entry["reboots"], entry["earlier_failures"], entry["interruptions"]) == ([None], [], [])
+    assert lines([entry])[0] == "1 of 1 hosts rebooted, as of the run at 1970-01-01T00:01:00+00:00"
 
 
 @pytest.mark.parametrize(
