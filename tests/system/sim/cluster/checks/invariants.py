@@ -1,15 +1,20 @@
-"""The checks that need no memory of earlier events. Add a new check to `INVARIANTS`."""
+"""The checks that need no model of the disks. Add a new check to `INVARIANTS`."""
 
 from __future__ import annotations
+
+from functools import cached_property
 
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, OperationState, PlannedWay
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_operations import AdvanceBackupOperation
+from blixard.model.vm import VmState
+from blixard.model.vm_recovery import KeepOldDisk
 from blixard.schema.methods import Method
 from blixard.services.base.context import CONFLICTS_MAX
 from blixard.state.cluster import ClusterState
+from blixard.state.vm.disk_damage import known_damage
 from tests.support.cpus import contested_cpus
 from tests.support.simulation.host import SimulatedHost
 from tests.system.sim.cluster.checks.base import Check
@@ -78,6 +83,32 @@ class LevelAwaitsAllHosts(Check):
             self.world.fail("the feature level rises too early", ", ".join(self.world.outdated))
 
 
+class RestoresKeepFormerDisks(Check):
+    """A restore in place lists the intact disks that it replaces as an old disk."""
+
+    @cached_property
+    def _due(self) -> dict[str, str]:
+        """The ID of the old disk that each VM's restore has yet to record."""
+        return {}
+
+    def on_command(self, command: c.Command, before: ClusterState, after: ClusterState) -> None:
+        match command.body:
+            case c.ImportVm(vm=vm) if vm.restoring:
+                self._due.pop(vm.uuid, None)
+                old, plan = before.vms.get(vm.uuid), after.vms[vm.uuid].restoring
+                # A pool that does not respond, or a host that is off, keeps its disks in place.
+                if old and plan and plan.former and not (plan.host_is_off or old.location.pool):
+                    is_intact = old.report.state is VmState.STOPPED and not known_damage(old)
+                    if is_intact and not after.vms[vm.uuid].live_copy:
+                        self._due[vm.uuid] = plan.former.id
+            case KeepOldDisk(old_disk=old_disk) if self._due.get(old_disk.vm) == old_disk.id:
+                del self._due[old_disk.vm]
+            case c.VmRestored(uuid=uuid) if due := self._due.pop(uuid, ""):
+                vm = before.vms[uuid]
+                if not (vm.deleting or due in before.old_disks):
+                    self.world.fail("a restore has lost the former disks", vm.name)
+
+
 INVARIANTS = (
     NoSplitBrain,
     DrainedHostIsEmpty,
@@ -85,4 +116,5 @@ INVARIANTS = (
     DrillsBlameOnlyDamage,
     ErrorsAreActionable,
     LevelAwaitsAllHosts,
+    RestoresKeepFormerDisks,
 )
