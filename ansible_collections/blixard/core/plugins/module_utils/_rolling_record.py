@@ -43,9 +43,7 @@ class Record:
     operations_after_ms: int = 0
     packages: dict[str, list[str | None]] = field(default_factory=dict)
     """The old and the new version of each package that has changed. None means not installed."""
-    reboots: int = 0
     reboot_times: list[float] = field(default_factory=list)
-    """A record of an older version has fewer times than reboots."""
     reboot_seconds: float = 0
     reboot_reasons: list[str] = field(default_factory=list)
     renewed_vms: list[str] = field(default_factory=list)
@@ -155,7 +153,6 @@ def updated(record: Record, seen: Observation, node: str) -> Record:
         updated_at=max(seen.time, record.night_started_at),  # the night may have begun on a host whose clock is ahead
         kernel=seen.kernel,
         boot=seen.boot,
-        reboots=record.reboots + has_booted,
         reboot_times=[*record.reboot_times, booted_at] if has_booted else record.reboot_times,
         versions=seen.versions,
         packages={name: versions for name, versions in packages.items() if versions[0] != versions[1]},

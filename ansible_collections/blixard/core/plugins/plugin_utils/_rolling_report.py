@@ -72,8 +72,8 @@ def _recorded(record: records.Record | None) -> Json:
         "packages": [name for name, _versions in packages],
         "package_versions": [{"name": name, "old": old, "new": new} for name, (old, new) in packages],
         "kernel": record and {"old": record.old_kernel, "new": record.kernel},
-        "rebooted": bool(record and record.reboots),
-        "reboots": [*[None] * (record.reboots - len(record.reboot_times)), *map(_timestamp, record.reboot_times)] if record else [],
+        "rebooted": bool(record and record.reboot_times),
+        "reboots": list(map(_timestamp, record.reboot_times)) if record else [],
         "interruptions": list(map(_timestamp, record.interruptions)) if record else [],
         "reboot_seconds": record.reboot_seconds if record else 0,
         "drain": drains[-1] if drains else None,
@@ -224,7 +224,7 @@ def _details(entry: Json) -> list[str]:
     return [
         *wrapped("packages", packages),
         *wrapped("kernel", kernels),
-        *wrapped("reboots", list(filter(None, entry["reboots"]))),
+        *wrapped("reboots", entry["reboots"]),
         *wrapped("migrations", list(map(describe, entry["migrations"]))),
         *wrapped("accepted", entry["accepted"]),
         # A command's output precedes its conclusion. The file has the whole message.

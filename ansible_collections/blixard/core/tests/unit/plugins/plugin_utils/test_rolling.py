@@ -126,7 +126,7 @@ def test_a_held_update_fails_the_run_unless_it_is_accepted():
 def test_the_report_has_a_row_and_the_details_of_each_host():
     drain = {"kind": "drain_node", "created_at_ms": 0, "since_ms": 41000}
     migration = {"vm": "web1", "direction": "away", "target": "B", "way": "live", "downtime_ms": 80, "started_at_ms": 0}
-    record = Record(0, 0, 0, "6.1", "6.2", packages={"linux": ["1", "2"]}, reboots=1, reboot_seconds=130)
+    record = Record(0, 0, 0, "6.1", "6.2", packages={"linux": ["1", "2"]}, reboot_times=[30], reboot_seconds=130)
     record = replace(record, reboot_reasons=["a new kernel"], operations={"1": drain}, migrations={"1/web1": migration})
     done = HostState(host("a"), Node("A"), progress=Progress(stages=["finish"]), record=asdict(record))
     lost = HostState(host("b"), Node("B"))
@@ -138,6 +138,7 @@ def test_the_report_has_a_row_and_the_details_of_each_host():
         "a:",
         "  packages: linux 1 -> 2",
         "  kernel: 6.1 -> 6.2",
+        "  reboots: 1970-01-01T00:00:30+00:00",
         "  migrations: web1 to B (downtime 80 ms)",
         "b: the host became unreachable. Bring it back, and run the playbook again",
         "Still open: b: needs a reboot: a new kernel; lost",
@@ -152,9 +153,9 @@ def test_a_package_that_a_failed_upgrade_has_changed_is_not_called_not_upgraded(
 
 
 def test_a_record_without_a_history_is_reported():
-    stored = {"night_started_at": 0, "started_at": 0, "updated_at": 0, "old_kernel": "6.1", "kernel": "6.1", "reboots": 1}
+    stored = {"night_started_at": 0, "started_at": 0, "updated_at": 0, "old_kernel": "6.1", "kernel": "6.1", "reboot_times": [30]}
     entry = outcome(HostState(host("a"), Node("A"), record=asdict(parse(stored))), 0, is_lost=False, run_at=60)
-    assert (entry["reboots"], entry["earlier_failures"], entry["interruptions"]) == ([None], [], [])
+    assert (entry["reboots"], entry["earlier_failures"], entry["interruptions"]) == (["1970-01-01T00:00:30+00:00"], [], [])
     assert lines([entry])[0] == "1 of 1 hosts rebooted, as of the run at 1970-01-01T00:01:00+00:00"
 
 
