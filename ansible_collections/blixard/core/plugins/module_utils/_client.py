@@ -31,7 +31,7 @@ from ansible_collections.blixard.core.plugins.module_utils._http import (
     upload,
 )
 
-USER_AGENT = "blixard.core/0.19.0"
+USER_AGENT = "blixard.core/0.20.0"
 INITIAL_BACKOFF_SECONDS = 0.1
 MAX_BACKOFF_SECONDS = 5.0
 CONNECT_SECONDS = 5.0
