@@ -16,7 +16,7 @@ description:
     VM that has no address yet, or that is only on the network C(user), which accepts no inbound
     connections.
   - Options can be templates that use lookups and extra variables. An option whose template gives an
-    empty result is treated as not set.
+    empty result is treated as not set, except that an empty O(token) is an error.
   - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory
     file.
   - An unknown option is an error, because a misspelt filter would select every VM.
