@@ -10,6 +10,7 @@ import pytest
 from blixard.cli.main import main
 from blixard.client import Client
 from tests.collection.modules.conftest import SMALL, Task
+from tests.support.clusters.stray_data import delete_old_disks
 from tests.support.programs.daemon import DaemonProcess
 
 
@@ -24,8 +25,7 @@ def running_vm(task: Task, daemon: DaemonProcess) -> Iterator[None]:
     yield
     task("vm", name="app1", state="absent", force=True)
     with Client(endpoint=daemon.endpoint) as client:
-        for old_disk in client.old_disks():
-            client.delete_old_disk(old_disk.id, data_lost=True)
+        delete_old_disks(client, data_lost=True)
     task("image", name="next", version="2", state="absent")
     task("network", name="office", state="absent")
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.client import Client
+from blixard.model.errors import BlixardError, Reason
 from blixard.model.replicated import descriptions
 from blixard.model.trash import TrashEntry
 from blixard.model.unused_data import UnusedData, UnusedKind
@@ -31,6 +32,16 @@ def make_newer(directory: Path, kind: str, key: str = "*") -> None:
 def listed_trash(client: Client, node: str = "") -> list[UnusedData]:
     """Return the trash and the refused deletions of a node."""
     return [each for each in client.unused_data(node=node).entries if each.kind is UnusedKind.TRASH]
+
+
+def delete_old_disks(client: Client, *, data_lost: bool = False) -> None:
+    """Delete all old disks. A deleted VM's replaced disks can disappear meanwhile."""
+    for old_disk in client.old_disks():
+        try:
+            client.delete_old_disk(old_disk.id, data_lost=data_lost)
+        except BlixardError as error:
+            if error.reason != Reason.OLD_DISK_NOT_FOUND:
+                raise
 
 
 def trash_of(cluster: OperatedCluster, node: str = "node1") -> tuple[TrashEntry, ...]:

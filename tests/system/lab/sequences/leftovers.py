@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.vm import VmSpec, WaitCondition
-from tests.support.clusters.stray_data import listed_trash
+from tests.support.clusters.stray_data import delete_old_disks, listed_trash
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import (
     STORE,
@@ -38,8 +38,7 @@ def delete_everything(cluster: Cluster) -> None:
         client.wait_vm(vm.spec.name, [WaitCondition.ABSENT], timeout_seconds=TIMEOUT_SECONDS)
     for volume in client.volumes():
         client.delete_volume(volume.name)
-    for old_disk in client.old_disks():
-        client.delete_old_disk(old_disk.id)
+    delete_old_disks(client)
     client.delete_vm_backups([backup.id for backup in client.vm_backups()])
 
     def leftovers() -> str:
