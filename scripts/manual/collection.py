@@ -36,8 +36,7 @@ def module_options(module: str) -> Options:
     for reference in documentation["extends_documentation_fragment"]:
         fragment = reference.removeprefix("blixard.core.")
         if fragment != "connection":
-            for name, option in fragment_options(fragment).items():
-                options[name] = option | options.get(name, {})
+            options |= fragment_options(fragment)
     return options
 
 

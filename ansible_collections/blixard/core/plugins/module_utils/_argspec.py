@@ -5,7 +5,8 @@
 """Argument specs, shared by each module and the action plugin of the same name.
 
 The options come from each module's DOCUMENTATION, through scripts/write-generated. This file adds what the
-documentation cannot express: no_log, environment fallbacks, and rules that involve several options.
+documentation cannot express: no_log, environment fallbacks, rules that involve several options, and the options
+that blixard_vms takes from blixard_vm.
 """
 
 from __future__ import annotations
@@ -52,6 +53,28 @@ def _spec(module, no_log=None, **rules):
 
 
 _VM_NO_LOG = dict(dict.fromkeys(SECRETS, True), password=True, ssh_keys=False)
+_NOT_PER_VM = ("new_name", "new_tenant", "backups_from", "wait", "wait_timeout")
+
+
+def documented_vms_spec():
+    """Return the arguments of AnsibleModule for the options that blixard_vms documents itself."""
+    return _spec("blixard_vms")
+
+
+def _vms_spec():
+    """Return the complete spec of blixard_vms, in which `vms` and `defaults` take the options of blixard_vm."""
+    # An option's default value would override the task's `defaults`, so it is applied after the two are merged.
+    per_vm = {
+        name: {key: value for key, value in option.items() if key != "default"}
+        for name, option in _with_no_log(MODULES["blixard_vm"], _VM_NO_LOG).items()
+        if name not in _NOT_PER_VM
+    }
+    spec = documented_vms_spec()
+    options = spec["argument_spec"]
+    options["vms"]["options"] = {**per_vm, **options["vms"]["options"]}
+    options["defaults"]["options"] = {name: option for name, option in per_vm.items() if name != "name"}
+    return spec
+
 
 AUDIT_INFO = _spec("blixard_audit_info")
 BACKUP = _spec(
@@ -129,7 +152,7 @@ TOKEN = _spec(
 )
 TOKEN_INFO = _spec("blixard_token_info")
 VM = _spec("blixard_vm", no_log=_VM_NO_LOG)
-VMS = _spec("blixard_vms", no_log=_VM_NO_LOG)
+VMS = _vms_spec()
 VM_ADOPT = _spec("blixard_vm_adopt", required_if=[("state", "adopted", ("name",))])
 VM_COPY = _spec(
     "blixard_vm_copy",

@@ -20,16 +20,49 @@ description:
 options:
   defaults:
     description:
-      - Default options for every VM. Labels are merged with a VM's labels. For other options, the
-        VM's value replaces the default.
+      - Default options for every VM. The keys are the options of M(blixard.core.blixard_vm) that an
+        entry of O(vms) takes, except for C(name).
+      - Labels are merged with a VM's labels. For other options, the VM's value replaces the default.
       - A VM that sets its own state to a value other than V(started) does not inherit
-        O(defaults.wait_for) and O(defaults.wait_for_console).
+        C(wait_for) and C(wait_for_console).
     type: dict
   vms:
-    description: The VMs, in the order in which processing starts.
+    description:
+      - The VMs, in the order in which processing starts.
+      - Besides the suboptions below, an entry takes the options of M(blixard.core.blixard_vm), such
+        as C(state), C(image) and C(nics). See C(ansible-doc blixard.core.blixard_vm). An option
+        that is set neither in the entry nor in O(defaults) has the same default as in that module.
+      - An entry does not take C(new_name), C(new_tenant) or C(backups_from). O(wait),
+        O(wait_timeout) and the connection options, such as O(endpoint), are set once for the task.
     type: list
     elements: dict
     required: true
+    suboptions:
+      name:
+        description: Name of the VM.
+        type: str
+        required: true
+      former_name:
+        description:
+          - If only a VM with this name exists, rename that VM to O(vms[].name). If neither VM
+            exists, the VM is created.
+          - The entry fails if both VMs exist, unless the rename is done and the former name now
+            belongs to a VM of another set or tenant.
+        type: str
+        version_added: "0.20.0"
+      former_tenant:
+        description:
+          - If the VM belongs to this tenant, transfer it to the entry's C(tenant) as
+            O(blixard.core.blixard_vm#module:new_tenant) does, and move it into this set.
+          - The caller must be authorized for both tenants until the VM has been transferred.
+        type: str
+        version_added: "0.20.0"
+      former_selector:
+        description:
+          - The O(selector) of the VM's former set. If the VM has all of these labels, the labels of
+            this set replace them.
+        type: dict
+        version_added: "0.20.0"
   selector:
     description:
       - Labels that identify the set. They are added to the labels of every listed VM.
@@ -43,19 +76,19 @@ options:
         O(purge_except). With O(delete_disks), such VMs are deleted. Otherwise the task fails before
         it changes anything, because their entries may have moved to another task.
       - Purging happens last, and only if no listed VM has failed.
-      - Purging is limited to O(defaults.tenant), or else to the tenants of the listed VMs. Without
+      - Purging is limited to C(defaults.tenant), or else to the tenants of the listed VMs. Without
         either, it is limited to the token's only tenant, or to V(default). A warning names the
         selected VMs of other tenants, which are not deleted.
       - If the task names no tenant and keeps no VM, and O(selector) matches the VMs of several
         tenants, the task fails before it deletes anything.
-      - O(defaults.force) and O(defaults.stop_timeout) apply.
+      - C(defaults.force) and C(defaults.stop_timeout) apply.
     type: bool
     default: false
   delete_disks:
     description:
       - Let O(purge) delete every unlisted VM with its root disk. An empty O(vms) then deletes all of
         the set's VMs in one tenant.
-      - To delete a single VM, list it with O(vms[].state=absent) instead.
+      - To delete a single VM, list it with C(state=absent) instead.
     type: bool
     default: false
     version_added: "0.20.0"
@@ -97,7 +130,6 @@ attributes:
 extends_documentation_fragment:
   - blixard.core.attributes
   - blixard.core.connection
-  - blixard.core.vm_set
 author:
   - Blixard contributors (!UNKNOWN)
 seealso:
@@ -199,13 +231,27 @@ error:
 """
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.blixard.core.plugins.module_utils._argspec import VMS
+from ansible_collections.blixard.core.plugins.module_utils._argspec import VMS, documented_vms_spec
 from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vms import ensure
 
 
+class VmsModule(AnsibleModule):
+    """A module that also validates the options for which its documentation refers to blixard_vm.
+
+    ansible-test requires that the spec passed to the constructor matches the documentation. A second validation
+    after the constructor would come too late: the constructor logs the arguments, and returns them if they are
+    invalid, so it must already know which of them are secrets.
+    """
+
+    def _load_params(self) -> None:
+        # The constructor calls this method after it has stored the spec, and before it uses the spec.
+        self.argument_spec = VMS["argument_spec"]
+        super()._load_params()
+
+
 def main() -> None:
-    module = AnsibleModule(supports_check_mode=True, **VMS)
+    module = VmsModule(supports_check_mode=True, **documented_vms_spec())
     run_and_exit(module, ensure, module.check_mode)
 
 
