@@ -73,32 +73,24 @@ options:
     elements: dict
     suboptions:
       protocol:
-        description: >-
-          V(tcp), V(udp), V(icmp), V(gre), V(esp), V(ospf), V(vrrp), V(sctp), an IP protocol number, or V(any).
-          V(icmp) includes ICMPv6. V(all) means V(any).
+        description: See O(ingress[].protocol).
         type: str
         default: any
       ports:
-        description: >-
-          The destination port, a service such as V(ssh) or V(https), a range such as V(8000-8099), or a list of
-          these. Requires TCP or UDP. By default, all ports.
+        description: See O(ingress[].ports).
         type: str
       address:
-        description: The other side's IPv4 or IPv6 address or subnet. By default, all addresses.
+        description: See O(ingress[].address).
         type: str
       label:
-        description: >-
-          The other side is a VM of the group's tenant with this label, such as V(role=web), on the same network.
-          Cannot be combined with an address.
+        description: See O(ingress[].label).
         type: str
       group:
-        description: >-
-          The other side is a VM of the group's tenant in this security group, on the same network. Cannot be
-          combined with an address or a label.
+        description: See O(ingress[].group).
         type: str
         version_added: "0.14.0"
       description:
-        description: A description of the rule.
+        description: See O(ingress[].description).
         type: str
         version_added: "0.14.0"
   allowed_addresses:
@@ -164,20 +156,20 @@ options:
     version_added: "0.17.0"
     suboptions:
       protocol:
-        description: See O(egress[].protocol).
+        description: See O(ingress[].protocol).
         type: str
         default: any
       ports:
-        description: See O(egress[].ports).
+        description: See O(ingress[].ports).
         type: str
       address:
-        description: See O(egress[].address).
+        description: See O(ingress[].address).
         type: str
       label:
-        description: See O(egress[].label).
+        description: See O(ingress[].label).
         type: str
       group:
-        description: See O(egress[].group).
+        description: See O(ingress[].group).
         type: str
       description:
         description: Ignored.
