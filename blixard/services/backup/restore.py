@@ -144,7 +144,8 @@ class RestoreService:
             _check_same_target(node_ctx, request, target)
             restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
             await restore_plan.keep_logins()
-            planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
+            planned = ctx.dry_run(restore_plan.decide(node_ctx.state))
+            planned_vm = planned.vms[restore_plan.uuid]
             await _check_no_orphaned_files(node_ctx, restore_plan)
             await _check_replaced_disks(node_ctx, planned_vm)
             writer = RestoreWriter(
@@ -160,7 +161,7 @@ class RestoreService:
             await (live.check(thorough=request.dry_run) if live else writer.check())
             if request.dry_run:
                 vm = replace(
-                    views.vm(planned_vm, node_ctx.state),
+                    views.vm(planned_vm, node_ctx.visible_part(planned)),
                     uuid="" if restore_plan.is_new else restore_plan.uuid,
                 )
                 return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=restore_plan.warnings)

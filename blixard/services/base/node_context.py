@@ -92,8 +92,12 @@ class NodeContext:
 
     @property
     def state(self) -> ClusterState:
-        """The newest applied state."""
-        return self.state_machine.state
+        """The newest applied state, as the caller sees it."""
+        return self.visible_part(self.state_machine.state)
+
+    def visible_part(self, state: ClusterState) -> ClusterState:
+        """Return a complete state, such as the result of a dry run, as the caller sees it."""
+        return state
 
     def unscoped(self) -> NodeContext:
         """Return a context with the complete state, for a check that protects other tenants."""
@@ -136,10 +140,9 @@ class ScopedNodeContext(NodeContext):
 
     scope: Scope
 
-    @property
-    def state(self) -> ClusterState:
-        """The newest applied state, as these tenants see it."""
-        return self.scope.view(self.state_machine.state)
+    def visible_part(self, state: ClusterState) -> ClusterState:
+        """Return a complete state as these tenants see it."""
+        return self.scope.view(state)
 
     @classmethod
     def for_tenants(cls, node_ctx: NodeContext, tenants: tuple[str, ...]) -> ScopedNodeContext:

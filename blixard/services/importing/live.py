@@ -54,7 +54,7 @@ async def import_live(ctx: CallContext, request: r.AdoptVmRequest) -> r.AdoptPro
     warnings = await _check_space(node_ctx, record.location.pool, source_vm)
     boot_state = _boot_state(source_vm, machine, spec)
     if request.dry_run:
-        vm = replace(views.vm(record, planned), uuid="")
+        vm = replace(views.vm(record, node_ctx.visible_part(planned)), uuid="")
     else:
         await _check_readable(source, source_vm)
         vm = created_vm(node_ctx, await start.commit(decide, boot_state=boot_state), spec.name)

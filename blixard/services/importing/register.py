@@ -91,7 +91,7 @@ class VmRegistration:
         )
         record = state.vm(self._desired.spec.name)
         assert record is not None, "the dry run would have raised"
-        vm = views.vm(record, state)
+        vm = views.vm(record, self._ctx.node_ctx.visible_part(state))
         size = vm.spec.disk_mib if disk_bytes else self._desired.spec.disk_mib
         spec = replace(vm.spec, image="", disk_mib=size)
         # No node has reported the planned volumes, which would look like changes in progress.

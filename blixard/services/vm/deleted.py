@@ -75,7 +75,7 @@ async def undelete_vm(ctx: CallContext, request: r.UndeleteVmRequest) -> r.Undel
 
     if request.dry_run:
         decision = decide(node_ctx.state)
-        state, memo = ctx.dry_run(decision.body), decision.memo
+        state, memo = node_ctx.visible_part(ctx.dry_run(decision.body)), decision.memo
     else:
         outcome = await ctx.commit(decide)
         assert outcome is not None

@@ -200,7 +200,8 @@ class VmService:
                 node_ctx, record, _build_memo(planned), changed=planned.body is not None
             )
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
-                view, node = views.vm(new, node_ctx.state), new.clone_target or new.node
+                view = views.vm(new, node_ctx.visible_part(after))
+                node = new.clone_target or new.node
                 reply = replace(reply, planned=replace(view, uuid="", node=node))
             warnings = (*planned.warnings, *(transfer if reply.changed else ()))
             return replace(reply, warnings=warnings, nodes=planned.nodes)
