@@ -117,7 +117,7 @@ def create_prerequisites(task: Task, module: str, directory: Path) -> None:
         name, _, version = image.partition(":")
         share(name=name, version=version or "1")
     vm = partial(task, "vm", image="tiny-debian:1", memory=128, node="node1")
-    vm(name="db1", state="stopped")
+    vm(name="db1", state="stopped", tenant="red" if module == "blixard_vms" else "default")
     if module == "blixard_vm_import":
         task("vm_export", name="db1", dest=str(directory / "web1.tar"))
     if module not in MODULES_THAT_CREATE_VMS:

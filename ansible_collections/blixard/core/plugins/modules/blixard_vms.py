@@ -160,7 +160,8 @@ EXAMPLES = r"""
     purge_except: [db1]
     defaults: {tenant: red}
     vms:
-      - name: web1
+      - name: shop
+        image: debian:13
 
 - name: Take db1 over, under a new name
   blixard.core.blixard_vms:
