@@ -10,6 +10,33 @@
     guest_user_data:
       runcmd: [systemctl start qemu-guest-agent]
   tasks:
+    # The other tasks would ignore a misspelt optional key. If you add a key to the teams, add it here.
+    - name: Check the teams in teams.yml
+      ansible.builtin.validate_argument_spec:
+        argument_spec:
+          team:
+            type: dict
+            options:
+              name: {required: true}
+              subnet: {required: true}
+              quota:
+                type: dict
+                required: true
+                options:
+                  vms: {type: int, required: true}
+                  vcpus: {type: int, required: true}
+                  memory: {required: true}
+                  disk: {required: true}
+              web_servers: {type: list, elements: dict, required: true}
+              # These two keys are optional, but must have a value if they are present.
+              ssh_keys: {type: list, required: "{{ 'ssh_keys' in team }}"}
+              database:
+                type: dict
+                required: "{{ 'database' in team }}"
+                options: {volume_size: {required: true}, vcpus: {}, memory: {}}
+      loop: "{{ teams }}"
+      loop_control: {loop_var: team, label: "{{ team.name | default(team) }}"}
+
     - name: Set the quotas
       blixard.core.blixard_quota:
         tenant: "{{ item.name }}"

@@ -133,6 +133,35 @@ def test_the_tutorial_extends_the_shipped_teams() -> None:
     assert teams.removeprefix("---\n") in ADD_TEAM
 
 
+def test_a_mistake_in_a_team_stops_the_first_task(tmp_path: Path) -> None:
+    shop = yaml.safe_load((ROOT / "inventories/site/group_vars/all/teams.yml").read_text())[
+        "teams"
+    ][0]
+    mistakes: dict[str, dict[str, Any]] = {
+        "ssh_key": {"ssh_key": [public_key(1)]},
+        "databse": {"databse": shop["database"]},
+        "memroy": {"database": shop["database"] | {"memroy": "2GiB"}},
+        "volume_size": {"database": {}},
+        "vcpus": {"quota": {"vms": 1, "memory": "1GiB", "disk": "1GiB"}},
+        "web_servers": {"web_servers": None},
+        "database": {"database": None},
+        "ssh_keys": {"ssh_keys": None},
+    }
+    teams = [shop | mistake | {"name": key} for key, mistake in mistakes.items()]
+    shell = user_shell(tmp_path, f"unix://{tmp_path}/none.sock")
+    output = shell.run(
+        *("ansible-playbook", "-i", ROOT / "inventories/site/controller.yml"),
+        *(ROOT / "playbooks/site.yml", "-e", json.dumps({"teams": teams})),
+        fails=True,
+        **FAST_STARTUP,
+    )
+    assert output.count("TASK [") == 1
+    failures = dict(re.findall(r"^failed: \S+ \(item=(\w+)\) => (.*)", output, re.MULTILINE))
+    for key in mistakes:
+        (error,) = json.loads(failures[key])["argument_errors"]
+        assert re.search(rf"\b{key}\b", error)
+
+
 @pytest.mark.slow
 async def test_the_site_is_built_once(
     administrator: Administrator, cluster: Cluster, client: AsyncClient, guest_tasks: GuestTasks
