@@ -120,10 +120,14 @@
       loop: "{{ teams | selectattr('database', 'defined') }}"
       loop_control: {label: "{{ item.name }}"}
 
+    - name: Retain deleted VMs
+      blixard.core.blixard_vm_retention:
+        keep: "{{ site_vm_retention }}"
+
     - name: Run the web servers
       blixard.core.blixard_vms:
         selector: {managed_by: site, role: web, team: "{{ item.name }}"}
-        # A web server that is no longer listed is deleted with its root disk.
+        # A web server that is no longer listed is deleted. Its root disk stays until the retention ends.
         purge: true
         delete_disks: true
         defaults:
@@ -142,6 +146,13 @@
         vms: "{{ item.web_servers }}"
         wait_timeout: 1200
       loop: "{{ teams }}"
+      loop_control: {label: "{{ item.name }}"}
+      register: web_server_sets
+
+    - name: Name the deleted web servers
+      ansible.builtin.debug:
+        msg: "{{ item.msg }}"
+      loop: "{{ web_server_sets.results | map(attribute='purged') | flatten }}"
       loop_control: {label: "{{ item.name }}"}
 
     - name: Back up all VMs every night

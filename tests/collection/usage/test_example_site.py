@@ -84,6 +84,7 @@ class Administrator:
         self._shell.environment |= {"ANSIBLE_VERBOSITY": "3", "ANSIBLE_DIFF_ALWAYS": "1"}
         self._shell.environment |= FAST_STARTUP
         self._endpoint, self._output = endpoint, ""
+        self.last_output = ""
         self.tokens = home / ".config/blixard/tokens"
 
     async def run(self, *commands: str) -> set[str]:
@@ -91,6 +92,7 @@ class Administrator:
         output = await asyncio.to_thread(self._shell.run, "bash", "-euc", "\n".join(commands))
         assert PASSWORD not in output
         self._output += output
+        self.last_output = output
         return set(re.findall(r"^(\S+) +: ok=\d+ +changed=[1-9]", output, re.MULTILINE))
 
     async def vms_of(self, team: str) -> set[str]:
@@ -174,6 +176,7 @@ async def test_the_site_is_built_once(
     assert await administrator.run(BUILD) == {"localhost", *SHOP, *BLOG}
     assert await administrator.run(BUILD) == set()
     await check_site(client, guest_tasks)
+    assert cluster.state("node1").vm_retention_seconds == 7 * 86400
     assert [await administrator.vms_of(team) for team in ("shop", "blog")] == [SHOP, BLOG]
 
 
@@ -192,8 +195,23 @@ async def test_a_third_team_is_added_and_a_web_server_removed(
     assert await administrator.run(PREVIEW) == set()
 
     assert await administrator.run(add_team.replace(", {name: shop-web2}", "")) == {"localhost"}
+    assert administrator.last_output.count("ok: [localhost] => (item=shop-web2)") == 2
     assert await administrator.vms_of("shop") == SHOP - {"shop-web2"}
     assert await administrator.vms_of("blog") == BLOG
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("guest_tasks")
+async def test_a_deleted_web_server_returns_after_a_run_has_reused_its_name(
+    administrator: Administrator, client: AsyncClient
+) -> None:
+    delete = "blixard vm delete shop-web2 --force --yes"
+    await administrator.run(BUILD)
+    uuid = (await client.vm("shop-web2")).uuid
+    await administrator.run(delete, BUILD, delete, "blixard vm deleted")
+    await administrator.run(f"blixard vm undelete shop-web2 --uuid {uuid}", BUILD)
+    vm = await client.vm("shop-web2")
+    assert (vm.uuid, vm.status.state) == (uuid, VmState.RUNNING)
 
 
 async def check_site(client: AsyncClient, guest_tasks: GuestTasks) -> None:

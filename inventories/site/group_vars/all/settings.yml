@@ -4,6 +4,7 @@ site_postgresql_version: 17 # the version that this image installs
 site_root_disk_size: 10GiB
 site_ssh_keys: [~/.ssh/id_ed25519.pub] # for the teams that have no ssh_keys of their own
 site_lan: lan # the network on which clients reach the web servers
+site_vm_retention: 7d # how long a deleted VM can be undeleted, in the whole cluster
 
 # Keep this directory outside version control.
 site_token_directory: ~/.config/blixard/tokens
