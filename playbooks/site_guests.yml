@@ -23,6 +23,14 @@
         state: started
         daemon_reload: true
 
+    # Check mode skips this task, because the volume has not grown yet.
+    - name: Grow the file system to the size of the volume
+      ansible.builtin.command:
+        cmd: resize2fs {{ device }}
+      environment: {LC_ALL: C}
+      register: resize
+      changed_when: "'Nothing to do' not in resize.stderr"
+
     - name: Install PostgreSQL
       ansible.builtin.apt:
         name: postgresql

@@ -35,6 +35,7 @@ ADD_TEAM = tutorial_steps()[11]
 SHOP, BLOG = {"shop-db", "shop-web1", "shop-web2"}, {"blog-web1"}
 MODULE_ARGUMENTS = re.compile(r"""'\{"ANSIBLE_MODULE_ARGS".*\}'""")
 SMALL_DISK = "16MiB"
+NOTHING_TO_RESIZE = "The filesystem is already 4096 (4k) blocks long.  Nothing to do!"
 GuestTasks = dict[str, list[dict[str, Any]]]
 
 
@@ -59,7 +60,12 @@ def guest_tasks(monkeypatch: pytest.MonkeyPatch) -> GuestTasks:
         arguments = {name: value for name, value in given.items() if not name.startswith("_")}
         if changed := arguments not in received[uuid]:
             received[uuid].append(arguments)
-        yield GuestOutput(stdout=json.dumps({"changed": changed}).encode())
+        result: dict[str, Any] = {"changed": changed}
+        if "resize2fs" in str(arguments):  # the command module always reports a change
+            result = {"changed": True, "stderr": "" if changed else NOTHING_TO_RESIZE}
+            if given["_ansible_check_mode"]:
+                result = {"skipped": True}
+        yield GuestOutput(stdout=json.dumps(result).encode())
         yield GuestExit()
 
     monkeypatch.setattr(FakeAgents, "run_in_guest", run_module)
@@ -253,4 +259,5 @@ async def check_site(client: AsyncClient, guest_tasks: GuestTasks) -> None:
     received = {name: str(guest_tasks[vm.uuid]) for name, vm in vms.items()}
     assert {name for name, text in received.items() if "nginx" not in text} == {"shop-db"}
     assert "/dev/disk/by-id/virtio-shop-data /var/lib/postgresql" in received["shop-db"]
+    assert "resize2fs /dev/disk/by-id/virtio-shop-data" in received["shop-db"]
     assert "<h1>blog-web1 of the team blog</h1>" in received["blog-web1"]
