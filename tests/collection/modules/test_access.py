@@ -88,6 +88,7 @@ def test_token_secret_is_written_to_a_private_file(
     own = remote("token", fails=True, token=file.read_text(), regenerate="always", **options)
     assert "cannot replace itself" in own["msg"]
     file.unlink()
+    assert "`blixard token revoke filed`" in task("token", fails=True, **options)["msg"]
     assert task("token", regenerate="if_different", **options)["changed"] and file.exists()
 
 

@@ -220,6 +220,19 @@ async def test_a_deleted_web_server_returns_after_a_run_has_reused_its_name(
     assert (vm.uuid, vm.status.state) == (uuid, VmState.RUNNING)
 
 
+@pytest.mark.long
+async def test_a_lost_token_file_is_replaced_as_the_error_advises(
+    administrator: Administrator,
+) -> None:
+    create_tokens = f"{BUILD} --tags tokens"
+    await administrator.run(create_tokens)
+    (administrator.tokens / "shop.token").unlink()
+    await administrator.run(f"! {create_tokens}")
+    (revoke,) = set(re.findall("`(blixard token revoke .*?)`", administrator.last_output))
+    assert await administrator.run(f"{revoke} --yes", create_tokens) == {"localhost"}
+    assert await administrator.vms_of("shop") == set()
+
+
 async def check_site(client: AsyncClient, guest_tasks: GuestTasks) -> None:
     vms = {vm.spec.name: vm for vm in await client.list_vms()}
     assert {vm.status.state for vm in vms.values()} == {VmState.RUNNING}

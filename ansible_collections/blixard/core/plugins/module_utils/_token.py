@@ -142,7 +142,11 @@ def _must_replace(params: dict, old: dict, wanted: dict) -> bool:
     if not reasons and params["regenerate"] != "always":
         return False
     if params["regenerate"] == "never":
-        message = f"token {old['name']} exists, but {' and '.join(reasons)}. Set regenerate=if_different to replace it"
+        message = (
+            f"token {old['name']} exists, but {' and '.join(reasons)}. To replace it, add "
+            f"'regenerate: if_different' to the task, or run `blixard token revoke {old['name']}` "
+            "and then the task again"
+        )
         raise ApiError("failed_precondition", message)
     if (params["token"] or "").strip().startswith(prefix):
         message = f"token {old['name']} cannot replace itself: run this task with another token"
