@@ -10,6 +10,33 @@
     guest_user_data:
       runcmd: [systemctl start qemu-guest-agent]
   tasks:
+    # The other tasks would ignore a misspelt optional key. If you add a key to the teams, add it here.
+    - name: Check the teams in teams.yml
+      ansible.builtin.validate_argument_spec:
+        argument_spec:
+          team:
+            type: dict
+            options:
+              name: {required: true}
+              subnet: {required: true}
+              quota:
+                type: dict
+                required: true
+                options:
+                  vms: {type: int, required: true}
+                  vcpus: {type: int, required: true}
+                  memory: {required: true}
+                  disk: {required: true}
+              web_servers: {type: list, elements: dict, required: true}
+              # These two keys are optional, but must have a value if they are present.
+              ssh_keys: {type: list, required: "{{ 'ssh_keys' in team }}"}
+              database:
+                type: dict
+                required: "{{ 'database' in team }}"
+                options: {volume_size: {required: true}, vcpus: {}, memory: {}}
+      loop: "{{ teams }}"
+      loop_control: {loop_var: team, label: "{{ team.name | default(team) }}"}
+
     - name: Set the quotas
       blixard.core.blixard_quota:
         tenant: "{{ item.name }}"
@@ -93,10 +120,14 @@
       loop: "{{ teams | selectattr('database', 'defined') }}"
       loop_control: {label: "{{ item.name }}"}
 
+    - name: Retain deleted VMs
+      blixard.core.blixard_vm_retention:
+        keep: "{{ site_vm_retention }}"
+
     - name: Run the web servers
       blixard.core.blixard_vms:
         selector: {managed_by: site, role: web, team: "{{ item.name }}"}
-        # A web server that is no longer listed is deleted with its root disk.
+        # A web server that is no longer listed is deleted. Its root disk stays until the retention ends.
         purge: true
         delete_disks: true
         defaults:
@@ -115,6 +146,13 @@
         vms: "{{ item.web_servers }}"
         wait_timeout: 1200
       loop: "{{ teams }}"
+      loop_control: {label: "{{ item.name }}"}
+      register: web_server_sets
+
+    - name: Name the deleted web servers
+      ansible.builtin.debug:
+        msg: "{{ item.msg }}"
+      loop: "{{ web_server_sets.results | map(attribute='purged') | flatten }}"
       loop_control: {label: "{{ item.name }}"}
 
     - name: Back up all VMs every night

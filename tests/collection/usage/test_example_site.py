@@ -35,6 +35,7 @@ ADD_TEAM = tutorial_steps()[11]
 SHOP, BLOG = {"shop-db", "shop-web1", "shop-web2"}, {"blog-web1"}
 MODULE_ARGUMENTS = re.compile(r"""'\{"ANSIBLE_MODULE_ARGS".*\}'""")
 SMALL_DISK = "16MiB"
+NOTHING_TO_RESIZE = "The filesystem is already 4096 (4k) blocks long.  Nothing to do!"
 GuestTasks = dict[str, list[dict[str, Any]]]
 
 
@@ -59,7 +60,12 @@ def guest_tasks(monkeypatch: pytest.MonkeyPatch) -> GuestTasks:
         arguments = {name: value for name, value in given.items() if not name.startswith("_")}
         if changed := arguments not in received[uuid]:
             received[uuid].append(arguments)
-        yield GuestOutput(stdout=json.dumps({"changed": changed}).encode())
+        result: dict[str, Any] = {"changed": changed}
+        if "resize2fs" in str(arguments):  # the command module always reports a change
+            result = {"changed": True, "stderr": "" if changed else NOTHING_TO_RESIZE}
+            if given["_ansible_check_mode"]:
+                result = {"skipped": True}
+        yield GuestOutput(stdout=json.dumps(result).encode())
         yield GuestExit()
 
     monkeypatch.setattr(FakeAgents, "run_in_guest", run_module)
@@ -84,6 +90,7 @@ class Administrator:
         self._shell.environment |= {"ANSIBLE_VERBOSITY": "3", "ANSIBLE_DIFF_ALWAYS": "1"}
         self._shell.environment |= FAST_STARTUP
         self._endpoint, self._output = endpoint, ""
+        self.last_output = ""
         self.tokens = home / ".config/blixard/tokens"
 
     async def run(self, *commands: str) -> set[str]:
@@ -91,6 +98,7 @@ class Administrator:
         output = await asyncio.to_thread(self._shell.run, "bash", "-euc", "\n".join(commands))
         assert PASSWORD not in output
         self._output += output
+        self.last_output = output
         return set(re.findall(r"^(\S+) +: ok=\d+ +changed=[1-9]", output, re.MULTILINE))
 
     async def vms_of(self, team: str) -> set[str]:
@@ -133,6 +141,35 @@ def test_the_tutorial_extends_the_shipped_teams() -> None:
     assert teams.removeprefix("---\n") in ADD_TEAM
 
 
+def test_a_mistake_in_a_team_stops_the_first_task(tmp_path: Path) -> None:
+    shop = yaml.safe_load((ROOT / "inventories/site/group_vars/all/teams.yml").read_text())[
+        "teams"
+    ][0]
+    mistakes: dict[str, dict[str, Any]] = {
+        "ssh_key": {"ssh_key": [public_key(1)]},
+        "databse": {"databse": shop["database"]},
+        "memroy": {"database": shop["database"] | {"memroy": "2GiB"}},
+        "volume_size": {"database": {}},
+        "vcpus": {"quota": {"vms": 1, "memory": "1GiB", "disk": "1GiB"}},
+        "web_servers": {"web_servers": None},
+        "database": {"database": None},
+        "ssh_keys": {"ssh_keys": None},
+    }
+    teams = [shop | mistake | {"name": key} for key, mistake in mistakes.items()]
+    shell = user_shell(tmp_path, f"unix://{tmp_path}/none.sock")
+    output = shell.run(
+        *("ansible-playbook", "-i", ROOT / "inventories/site/controller.yml"),
+        *(ROOT / "playbooks/site.yml", "-e", json.dumps({"teams": teams})),
+        fails=True,
+        **FAST_STARTUP,
+    )
+    assert output.count("TASK [") == 1
+    failures = dict(re.findall(r"^failed: \S+ \(item=(\w+)\) => (.*)", output, re.MULTILINE))
+    for key in mistakes:
+        (error,) = json.loads(failures[key])["argument_errors"]
+        assert re.search(rf"\b{key}\b", error)
+
+
 @pytest.mark.slow
 async def test_the_site_is_built_once(
     administrator: Administrator, cluster: Cluster, client: AsyncClient, guest_tasks: GuestTasks
@@ -145,6 +182,7 @@ async def test_the_site_is_built_once(
     assert await administrator.run(BUILD) == {"localhost", *SHOP, *BLOG}
     assert await administrator.run(BUILD) == set()
     await check_site(client, guest_tasks)
+    assert cluster.state("node1").vm_retention_seconds == 7 * 86400
     assert [await administrator.vms_of(team) for team in ("shop", "blog")] == [SHOP, BLOG]
 
 
@@ -163,8 +201,36 @@ async def test_a_third_team_is_added_and_a_web_server_removed(
     assert await administrator.run(PREVIEW) == set()
 
     assert await administrator.run(add_team.replace(", {name: shop-web2}", "")) == {"localhost"}
+    assert administrator.last_output.count("ok: [localhost] => (item=shop-web2)") == 2
     assert await administrator.vms_of("shop") == SHOP - {"shop-web2"}
     assert await administrator.vms_of("blog") == BLOG
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("guest_tasks")
+async def test_a_deleted_web_server_returns_after_a_run_has_reused_its_name(
+    administrator: Administrator, client: AsyncClient
+) -> None:
+    delete = "blixard vm delete shop-web2 --force --yes"
+    await administrator.run(BUILD)
+    uuid = (await client.vm("shop-web2")).uuid
+    await administrator.run(delete, BUILD, delete, "blixard vm deleted")
+    await administrator.run(f"blixard vm undelete shop-web2 --uuid {uuid}", BUILD)
+    vm = await client.vm("shop-web2")
+    assert (vm.uuid, vm.status.state) == (uuid, VmState.RUNNING)
+
+
+@pytest.mark.long
+async def test_a_lost_token_file_is_replaced_as_the_error_advises(
+    administrator: Administrator,
+) -> None:
+    create_tokens = f"{BUILD} --tags tokens"
+    await administrator.run(create_tokens)
+    (administrator.tokens / "shop.token").unlink()
+    await administrator.run(f"! {create_tokens}")
+    (revoke,) = set(re.findall("`(blixard token revoke .*?)`", administrator.last_output))
+    assert await administrator.run(f"{revoke} --yes", create_tokens) == {"localhost"}
+    assert await administrator.vms_of("shop") == set()
 
 
 async def check_site(client: AsyncClient, guest_tasks: GuestTasks) -> None:
@@ -206,4 +272,5 @@ async def check_site(client: AsyncClient, guest_tasks: GuestTasks) -> None:
     received = {name: str(guest_tasks[vm.uuid]) for name, vm in vms.items()}
     assert {name for name, text in received.items() if "nginx" not in text} == {"shop-db"}
     assert "/dev/disk/by-id/virtio-shop-data /var/lib/postgresql" in received["shop-db"]
+    assert "resize2fs /dev/disk/by-id/virtio-shop-data" in received["shop-db"]
     assert "<h1>blog-web1 of the team blog</h1>" in received["blog-web1"]
