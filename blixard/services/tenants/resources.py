@@ -7,7 +7,7 @@ A command that takes a name has ``--if-tenant``, because the name can pass to an
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from blixard.model.governing import TenantResource
@@ -35,6 +35,7 @@ class Holdings(NamedTuple):
     node: str
     backups: Sequence[VmBackup]
     in_use: Mapping[Key, str]
+    implied: Container[Key]
 
 
 def valid_tokens(state: ClusterState, tenant: str, now_ms: int) -> list[TokenRecord]:
@@ -59,6 +60,8 @@ def _owned(held: Holdings, kind: str, name: str, detail: str, *commands: str) ->
 def _tokens(held: Holdings) -> _Resources:
     for token in valid_tokens(held.state, held.tenant, held.now_ms):
         kind = "session" if token.session else "token"
+        if (kind, token.id) in held.implied:
+            continue
         if token.tenants == (held.tenant,):
             yield _resource(kind, token.name, token.role.value, f"token revoke {token.id}")
         elif is_visible(token, held.caller_tenants):
@@ -121,7 +124,7 @@ def _copy_of(held: Holdings, uuid: str, copy: TenantResource) -> TenantResource:
 
 def _old_disks(held: Holdings) -> _Resources:
     for key, disk in held.state.old_disks.items():
-        if disk.owner == held.tenant:
+        if disk.owner == held.tenant and ("old_disk", key) not in held.implied:
             detail, command = f"of {disk.name} on {disk.node}", f"vm old-disk delete {key}"
             copy = _copy_of(held, disk.vm, _resource("old_disk", key, detail, command))
             yield _on_node(held, disk.node, copy)
@@ -138,7 +141,7 @@ def trash_resources(held: Holdings, entries: Sequence[TrashEntry]) -> _Resources
 
 def _volumes(held: Holdings) -> _Resources:
     for name, volume in held.state.volumes.items():
-        if volume.owner == held.tenant:
+        if volume.owner == held.tenant and ("volume", name) not in held.implied:
             detail, commands = format_mib(volume.size_mib), [f"volume delete {name}"]
             if volume.deletion_protection:
                 detail += ", protected against deletion"

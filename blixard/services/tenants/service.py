@@ -19,6 +19,7 @@ from blixard.services.backup.access import VmBackupKey, authorization_key
 from blixard.services.base.context import CallContext
 from blixard.services.base.resources import current_vm, resource_of
 from blixard.services.replication.recovery_points import search_backups
+from blixard.services.tenants.implied import implied_removals
 from blixard.services.tenants.postponed import postpone, postpone_while_active, resources_in_use
 from blixard.services.tenants.resources import LISTS, Holdings, trash_resources, valid_tokens
 from blixard.services.tenants.trash import search_trash
@@ -78,7 +79,10 @@ async def _find(
 
     def resources() -> tuple[TenantResource, ...]:
         in_use = resources_in_use(state, tenant) if request.plan_removal else {}
-        held = Holdings(state, tenant, caller_tenants, now_ms, node_ctx.node, backups, in_use)
+        implied = implied_removals(state, tenant, now_ms, allowed) if request.plan_removal else ()
+        held = Holdings(
+            state, tenant, caller_tenants, now_ms, node_ctx.node, backups, in_use, implied
+        )
         lists = (*(LISTS[table][1](held) for table in allowed), trash_resources(held, trash))
         plan = [
             postpone(found, in_use.get((found.kind, found.name), ""))

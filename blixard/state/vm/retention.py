@@ -24,7 +24,7 @@ from blixard.model.replicated.live_copy import ReturningSettings
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
-from blixard.model.vm_recovery import OldDiskCause, RecoveryRecord
+from blixard.model.vm_recovery import OldDiskCause, OldDiskRecord, RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 from blixard.state.replay_levels import (
@@ -210,10 +210,16 @@ def without_replaced_disks(state: ClusterState, vm: VmRecord) -> ClusterState:
         return state
     table = state.old_disks
     for key, disk in state.old_disks.items():
-        was_requested = disk.expires_at_ms or disk.cause is OldDiskCause.REBUILD
-        if (disk.vm, disk.owner) == (vm.uuid, vm.owner) and was_requested:
+        if is_deleted_with(state, disk, vm):
             table = table.insert(key, replace(disk, deleting=True))
     return replace(state, old_disks=table)
+
+
+def is_deleted_with(state: ClusterState, disk: OldDiskRecord, vm: VmRecord) -> bool:
+    """Return whether the permanent deletion of a VM also deletes an old disk."""
+    was_requested = bool(disk.expires_at_ms) or disk.cause is OldDiskCause.REBUILD
+    is_own = (disk.vm, disk.owner) == (vm.uuid, vm.owner)
+    return state.level >= RELEASE_0_20_LEVEL and is_own and was_requested
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:

@@ -7,13 +7,18 @@ import re
 import msgspec
 import pytest
 
+from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
+from blixard.model.replicated.records import Cloning
+from blixard.model.vm_recovery import OldDiskOrigin, OldDiskRecord
+from blixard.services.tenants.implied import implied_removals
 from blixard.services.tenants.resources import LISTS
 from blixard.state import codec
 from blixard.state.access.ownership import BACKUPS, FATES, UNOWNED, AtRemoval, AtReuse, AtTransfer
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.last_copies import is_needed
 from blixard.state.scope import Scope
+from tests.services.problems.world import World
 from tests.support.clusters.operated import OperatedCluster
 
 TEAM = "--tenant crimson"
@@ -153,6 +158,57 @@ async def test_a_plan_spares_what_has_passed_to_another_tenant(cluster: Operated
         assert exit_code and ("belongs to tenant indigo" in output or "vm purge" in line), output
     assert cluster.vm("keep").spec.deletion_protection
     assert cluster.state.volumes["data"].deletion_protection
+
+
+@pytest.mark.parametrize("retention", ["off", "on", "already deleted"])
+async def test_a_plan_omits_the_old_disks_that_go_with_a_vm(
+    cluster: OperatedCluster, retention: str
+) -> None:
+    if retention != "off":
+        await cluster.run("cluster retention --keep 1d")
+    await cluster.run(f"vm create shop --image tiny:1 --memory 64MiB --disk 2MiB {TEAM}")
+    await cluster.client.upload_image(cluster.root / "tiny.img", "own", "1", tenant="crimson")
+    await cluster.run("vm backup create shop")
+    await cluster.run("vm stop shop --force")
+    await cluster.run("vm backup restore shop --replace")
+    await cluster.run("vm rebuild shop --image own:1")
+    await cluster.until(lambda: sum(not d.awaited for d in cluster.state.old_disks.values()) == 2)
+    if retention == "already deleted":
+        await cluster.run("vm delete shop --force")
+    assert (await cluster.run("tenant show crimson")).count("old disk") == 2
+    assert "old-disk delete" not in await cluster.run("tenant plan-removal crimson")
+    assert not await remove(cluster, "crimson")
+    await cluster.until(lambda: not (cluster.state.old_disks or cluster.state.deleted_vms))
+    assert "nothing was found" in await cluster.run("tenant show crimson")
+
+
+def test_a_plan_omits_only_what_the_deletion_of_a_vm_removes() -> None:
+    world = World()
+    world.change_vm(clone_of="source", cloning=Cloning(volumes={"copy": "data"}))
+    vm = world.vm("web")
+    origin = OldDiskOrigin(data_at_ms=1, pools={}, image_sha256="", disk_bytes=1, expires_at_ms=9)
+    disk = OldDiskRecord(id="", vm=vm.uuid, name="web", node="n1", at_ms=1, origin=origin)
+    for key, fields in {
+        "restore": {},
+        "failover": {"origin": msgspec.UNSET},
+        "on a removed node": {"node": "gone"},
+        "on a lost node": {"node": "n3"},
+    }.items():
+        world.put("old_disks", key, msgspec.structs.replace(disk, id=key, **fields))
+    world.lose("n3")
+    implied = implied_removals(world.state, vm.owner, world.now_ms, LISTS)
+    assert implied == {("volume", "copy"), ("old_disk", "restore")}
+    assert not implied_removals(world.state, vm.owner, world.now_ms, {"old_disks", "volumes"})
+
+
+async def test_a_plan_omits_the_sessions_that_end_with_a_token(cluster: OperatedCluster) -> None:
+    token = await cluster.client.create_token("ci", Role.OPERATOR, tenants=["crimson"])
+    async with AsyncClient(cluster["node1"].endpoint, token=token) as client:
+        await client.create_sign_in_link()
+    assert "session" in await cluster.run("tenant show crimson")
+    assert (await cluster.run("tenant plan-removal crimson")).count("token revoke") == 1
+    assert not await remove(cluster, "crimson")
+    assert "nothing was found" in await cluster.run("tenant show crimson")
 
 
 async def test_a_plan_runs_to_its_end_while_a_node_is_down(cluster: OperatedCluster) -> None:
