@@ -30,6 +30,7 @@ class Facts:
     :param catalog: the ``NAME:VERSION`` of each entry in the image catalogue of `node`.
     :param time_zones: the time zones of the backup schedules, by name.
     :param disk_space: the disks and replicas in storage that is nearly full, largest first.
+    :param hidden_types: the types of subjects, such as ``image``, that the caller may not list.
     """
 
     state: ClusterState
@@ -44,6 +45,7 @@ class Facts:
     catalog: frozenset[str] = frozenset()
     time_zones: Mapping[str, tzinfo] = field(default_factory=dict)
     disk_space: tuple[DiskSpace, ...] = ()
+    hidden_types: frozenset[str] = frozenset()
 
     @property
     def tenants(self) -> frozenset[str] | None:

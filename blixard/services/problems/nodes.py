@@ -196,16 +196,16 @@ def low_disks(facts: Facts) -> Iterator[Problem]:
             if (free := describe_low_space(*size))
         ]
         if details and name in facts.state.nodes:
-            users = (entry for entry in facts.disk_space if entry.node == name and not entry.pool)
             yield _problem(
                 name,
                 ProblemKind.NODE_DISK_LOW,
                 Severity.WARNING,
                 summary=f"the disk of node {name} is nearly full",
-                detail="; ".join(details) + describe_largest(users),
-                remedy="enlarge the file system, or look for data that you no longer need in "
-                f"'blixard unused list --node {name}'. Otherwise migrate some of the VMs in "
-                f"'blixard vm list --node {name}'. See docs/operations/full-disk.md",
+                detail="; ".join(details) + describe_largest(facts, node=name),
+                remedy="enlarge the file system, drop unused images in "
+                f"'blixard image copies --node {name}', or migrate some of the VMs in "
+                f"'blixard vm list --node {name}'. Otherwise look for data to delete permanently "
+                f"in 'blixard unused list --node {name}'. See docs/operations/full-disk.md",
             )
 
 

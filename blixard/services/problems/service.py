@@ -85,6 +85,7 @@ class ProblemService:
             for subject_type, method in LIST_METHODS.items()
             if ctx.denial(method, method.request()) is None
         }
+        facts = dataclasses.replace(facts, hidden_types=frozenset(LIST_METHODS) - visible_types)
         if facts.disk_space:
             kinds = disk_space.visible_kinds(ctx)
             visible = tuple(entry for entry in facts.disk_space if entry.kind in kinds)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime
-from itertools import islice
 
 from msgspec import UNSET
 
@@ -71,13 +70,44 @@ def users_of_low_space(state: ClusterState) -> list[space_users.SpaceUser]:
     return [user for user in users if is_low(user.entry)]
 
 
-def describe_largest(entries: Iterable[DiskSpace]) -> str:
-    """Return the end of a problem's detail that names the first entries; '' without any."""
-    largest = [
-        f"{_SPACE_USER_NAMES[entry.kind].format(entry)} ({format_bytes(entry.used_bytes)})"
-        for entry in islice((entry for entry in entries if entry.used_bytes), LARGEST_SHOWN)
+def describe_largest(facts: Facts, *, node: str = "", pool: str = "") -> str:
+    """Return the end of a problem's detail that names the largest data, or ''.
+
+    Give either a pool, or a node for the data outside its pools.
+    """
+    sizes = [
+        (_SPACE_USER_NAMES[entry.kind].format(entry), entry.used_bytes)
+        for entry in facts.disk_space
+        if entry.pool == pool and node in {"", entry.node}
     ]
+    room = facts.state.rooms.get(node)
+    # If only the replica directory is full, images and old disks are on another file system.
+    if pool or (room and describe_low_space(room.disk_mib, room.free_mib)):
+        sizes += (*_image_sizes(facts, node), *_old_disk_sizes(facts, node, pool))
+    sizes.sort(key=lambda named: (-named[1], named[0]))
+    largest = [f"{name} ({format_bytes(size)})" for name, size in sizes[:LARGEST_SHOWN] if size]
     return f"; largest: {', '.join(largest)}" if largest else ""
+
+
+def _image_sizes(facts: Facts, node: str) -> Iterator[tuple[str, int]]:
+    if "image" in facts.hidden_types:
+        return
+    held = sorted(key for key, image in facts.state.images.items() if node in image.holders)
+    # Images with the same content share one file.
+    files = {facts.state.images[key].sha256: key for key in held}
+    yield from ((f"image {key}", facts.state.images[key].size_bytes) for key in files.values())
+
+
+def _old_disk_sizes(facts: Facts, node: str, pool: str) -> Iterator[tuple[str, int]]:
+    if "old-disk" in facts.hidden_types:
+        return
+    for disk in disks_using_space(facts.state):
+        # The record has only the total size, so an old disk in several pools counts for none.
+        if node not in {"", disk.node} or set(disk_pools(facts.state, disk).values()) != {pool}:
+            continue
+        report = facts.state.pools[pool].reports.get(disk.node) if pool else None
+        if not pool or (report and describe_low_space(report.size_mib, report.free_mib)):
+            yield f"old disk {disk.id} of VM {disk.name}", disk.size_bytes
 
 
 def pools(facts: Facts) -> Iterator[Problem]:
@@ -217,8 +247,7 @@ def _low_space(facts: Facts, pool: PoolRecord, nodes: list[str]) -> Iterator[Pro
             subject=f"pool/{pool.spec.name}",
             severity=Severity.WARNING,
             summary=f"pool {pool.spec.name} is nearly full",
-            detail=join_reasons(low)
-            + describe_largest(entry for entry in facts.disk_space if entry.pool == pool.spec.name),
+            detail=join_reasons(low) + describe_largest(facts, pool=pool.spec.name),
             remedy=facts.privileged(
                 f"enlarge {storage}, move disks to another pool, or look for data that you no "
                 f"longer need in 'blixard unused list --pool {pool.spec.name}'"

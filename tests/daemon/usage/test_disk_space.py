@@ -10,11 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from blixard.client.aio import AsyncClient
 from blixard.hypervisor.contract.storage import BlockingRunner, Measurement
 from blixard.hypervisor.fake.overlay import PlaceholderDriver
+from blixard.model.cluster import Role
+from blixard.model.placement import RoomRecord
 from blixard.model.requests import DiskSpaceKind
 from blixard.model.volume import MIB
 from tests.support.clusters.operated import OperatedCluster
+from tests.support.remedies import find
 from tests.support.storage.local_pool import create_pool, disk_files
 from tests.support.waiting import until
 
@@ -156,3 +160,33 @@ async def test_a_full_pool_names_its_largest_disks(
     detail = (await cluster.problem("pool_space_low", "pool/fast")).detail
     assert "; largest: volume db-data (2.0 MiB), the root disk of VM db (" in detail
     assert "web" not in detail
+
+
+async def test_a_full_disk_names_only_what_the_caller_may_list(
+    cluster: OperatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def detail() -> str:
+        async with AsyncClient(cluster["node1"].endpoint, token=token) as client:
+            problem = find((await client.problems()).problems, "node_disk_low", "node/node1")
+        assert problem
+        return problem.detail
+
+    full = RoomRecord(node="node1", disk_mib=100_000, free_mib=4_000)
+    monkeypatch.setattr(
+        "blixard.reconcile.host.disk_space_loop.measure_disk_space", lambda *_: full
+    )
+    await cluster.add_vm("web")
+    await cluster.client.upload_image(cluster.root / "tiny.img", "tiny", "2")
+    await cluster.run("vm rebuild web --image tiny:2")
+    await cluster.until(lambda: any(disk.size_bytes for disk in cluster.state.old_disks.values()))
+    await cluster.problem("node_disk_low", "node/node1")
+    monkeypatch.setattr("blixard.services.problems.storage.LARGEST_SHOWN", 9)
+    token = await cluster.client.create_token("ci", Role.VIEWER)
+    for name, method in (
+        ("image tiny", "VmImageService/ListVmImages"),
+        ("old disk", "NodeService/ListOldDisks"),
+    ):
+        assert name in await detail()
+        policy = f'forbid (principal, action == Action::"{method}", resource);'
+        await cluster.client.set_policy("hide", policy)
+        assert name not in await detail()

@@ -497,6 +497,38 @@ def test_return_to_an_old_disk_of_a_former_tenant_is_not_advised() -> None:
         assert problem and ("--old-disk 1a" in problem.remedy) == is_advised
 
 
+def test_a_full_disk_names_its_images_and_old_disks() -> None:
+    def detail(**room: Any) -> str:
+        world.put("rooms", "n3", RoomRecord(node="n3", disk_mib=100, **room))
+        problem = find(world.problems(), "node_disk_low", "node/n3")
+        assert problem
+        return problem.detail.partition("; largest: ")[2]
+
+    world = after(old_disk(paths=("/data/vms/old-1a/root.qcow2",), size_bytes=2 << 20))
+    image = replace(world.state.images["tiny:1"], holders=("n3",), size_bytes=3 << 20)
+    world.put("images", "tiny:1", image)
+    world.put("images", "tiny:2", replace(image, version="2"))
+    world.put("images", "far:1", replace(image, name="far", sha256="f", holders=("n1",)))
+    assert detail(free_mib=9) == "image tiny:2 (3.0 MiB), old disk 1a of VM web (2.0 MiB)"
+    assert not detail(free_mib=50, replica_disk=(100, 9))
+
+
+def test_a_full_pool_names_an_old_disk_only_to_its_tenant() -> None:
+    path = "/mnt/nas/blixard-shared-1/vms/old-1a/root.qcow2"
+    world = after(old_disk(node="n1", paths=(path,), size_bytes=1))
+    world.add_pool(size_mib=100)
+    for tenant, is_named in (("default", True), ("stranger", False)):
+        problem = find(world.problems(tenant), "pool_space_low", "pool/nas")
+        assert problem and ("old disk 1a" in problem.detail) == is_named
+
+
+def test_a_full_disk_is_first_freed_without_a_loss_of_data() -> None:
+    world = after(put("rooms", "n2", RoomRecord(node="n2", disk_mib=100, free_mib=9)))
+    problem = find(world.problems(), "node_disk_low", "node/n2")
+    assert problem
+    assert [words[0] for words in advised_commands(problem.remedy)] == ["image", "vm", "unused"]
+
+
 def test_failed_migration_is_no_problem_once_its_vm_is_on_the_target() -> None:
     world = after(migration(OperationState.FAILED), vm(node="n2"))
     assert not find(world.problems(), "operation_failed", "operation/2b")
