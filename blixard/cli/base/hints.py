@@ -87,7 +87,7 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
         return _ACCESS_BY_REASON[error.reason]
     if error.code is Code.UNAUTHENTICATED:
         if not any(address.is_tls or address.is_search for address in addresses):
-            return "this endpoint needs no token: unset BLIXARD_TOKEN, and omit --token"
+            return _LOCAL_AUTHENTICATION_HINT
         return _AUTHENTICATION_HINT
     if not isinstance(error, Unreachable):
         return ""  # a daemon responded, so its message already explains the problem
@@ -105,6 +105,10 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
 _AUTHENTICATION_HINT = (
     "on a node: sudo blixard token create --name NAME --role ROLE, with --tenant TENANT for a "
     "tenant's token; then set BLIXARD_TOKEN to the token that it prints"
+)
+_LOCAL_AUTHENTICATION_HINT = (
+    f"get a new token {_AUTHENTICATION_HINT}. To act as an administrator instead, unset "
+    "BLIXARD_TOKEN and omit --token"
 )
 _DATA_LOST = "--data-lost discards the node's local data"
 

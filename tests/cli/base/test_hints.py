@@ -59,3 +59,10 @@ async def test_hint_depends_on_the_cause(
 ) -> None:
     cluster.scripted = [error] * 5
     assert (await run(*CREATE)).err.endswith(f"\nhint: {hint}\n")
+
+
+async def test_a_refused_token_on_the_socket_is_first_replaced(run: Run, cluster: ApiNode) -> None:
+    token = (await run("token", "create", "--name", "ci", "--role", "viewer")).out.strip()
+    await run("token", "revoke", "ci", "--yes")
+    hint = (await run("vm", "list", "--token", token)).err.partition("hint: ")[2]
+    assert hint.index("token create") < hint.index("as an administrator") < hint.index("unset")
