@@ -70,6 +70,12 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return f"blixard node drain {session.member} --all moves the volumes away; {_DATA_LOST}"
     if error.field == "data_lost":
         return _DATA_LOST
+    if error.field == "node" and session.image and " replicas besides " in error.message:
+        # This refusal is part of the replicated state too, and has no reason.
+        return (
+            f"blixard image prefetch {session.image} NODE copies the image to a node that lacks "
+            "it; then repeat the drop"
+        )
     if error.field == "node":
         return "blixard cluster status"
     if error.field == "token":

@@ -29,5 +29,15 @@ async def test_lists_for_a_full_disk_show_a_deleted_vm(cluster: OperatedCluster)
     await cluster.add_vm("web")
     await cluster.run("cluster retention --keep 7d")
     await cluster.run("vm delete web --force --yes")
-    lists = [await cluster.run(line.removeprefix("blixard ")) for line in block.splitlines()]
-    assert "web" in "\n".join(lists).split()
+    lines = (line.removeprefix("blixard ").partition("#")[0] for line in block.splitlines())
+    lists = [await cluster.run(line) for line in lines]
+    assert {"web", "tiny:1"} <= set("\n".join(lists).split())
+
+
+async def test_the_only_replica_of_an_image_is_dropped_as_hinted(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    drop = "image drop tiny:1 --node node1"
+    hint = (await cluster.run(drop, code=1)).partition("hint: blixard ")[2]
+    await cluster.run(hint.partition(" copies ")[0].replace("NODE", "node2"))
+    await cluster.run(drop)
+    assert cluster.state.images["tiny:1"].holders == ("node2",)
