@@ -222,6 +222,10 @@ class CallContext(Struct, frozen=True, kw_only=True):
                 )
         if self.call.principal.tenants and outcome.code is Code.RESOURCE_EXHAUSTED:
             outcome = replace(outcome, message=capacity.redact_usage(outcome.message))
+        if outcome.code is Code.RESOURCE_EXHAUSTED and " more requested" in outcome.message:
+            # The state stores a quota's refusal, so only the reply can get the remedy.
+            remedy = "Request less, or ask an administrator for a higher quota"
+            outcome = replace(outcome, message=f"{outcome.message}. {remedy}")
         return raise_if_refused(outcome)
 
     async def _propose(self, decision: Decision) -> Outcome:
@@ -233,7 +237,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         try:
             quotas.check(self.node_ctx.state_machine.state, command.body, command.level)
         except Refused as refused:
-            raise_if_refused(refused.outcome)
+            self._check_outcome(refused.outcome)
         with self.node_ctx.pending_placements.track(before, command.body):
             async with self.node_ctx.proposal_slots:
                 return await self._propose_with_retries(command, before)

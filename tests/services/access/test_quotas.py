@@ -43,7 +43,9 @@ async def refused(call: Any) -> tuple[str, str]:
     with pytest.raises(BlixardError) as caught:
         await call
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
-    return caught.value.message, caught.value.field
+    refusal, _, remedy = caught.value.message.partition(". ")
+    assert remedy == "Request less, or ask an administrator for a higher quota"
+    return refusal, caught.value.field
 
 
 async def test_quota_allows_exactly_its_limit(node: InProcessNode) -> None:
