@@ -70,6 +70,12 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return f"blixard node drain {session.member} --all moves the volumes away; {_DATA_LOST}"
     if error.field == "data_lost":
         return _DATA_LOST
+    if error.field == "node" and session.image and " replicas besides " in error.message:
+        # This refusal is part of the replicated state too, and has no reason.
+        return (
+            f"blixard image prefetch {session.image} NODE copies the image to a node that lacks "
+            "it; then repeat the drop"
+        )
     if error.field == "node":
         return "blixard cluster status"
     if error.field == "token":
@@ -87,7 +93,7 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
         return _ACCESS_BY_REASON[error.reason]
     if error.code is Code.UNAUTHENTICATED:
         if not any(address.is_tls or address.is_search for address in addresses):
-            return "this endpoint needs no token: unset BLIXARD_TOKEN, and omit --token"
+            return _LOCAL_AUTHENTICATION_HINT
         return _AUTHENTICATION_HINT
     if not isinstance(error, Unreachable):
         return ""  # a daemon responded, so its message already explains the problem
@@ -105,6 +111,10 @@ def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
 _AUTHENTICATION_HINT = (
     "on a node: sudo blixard token create --name NAME --role ROLE, with --tenant TENANT for a "
     "tenant's token; then set BLIXARD_TOKEN to the token that it prints"
+)
+_LOCAL_AUTHENTICATION_HINT = (
+    f"get a new token {_AUTHENTICATION_HINT}. To act as an administrator instead, unset "
+    "BLIXARD_TOKEN and omit --token"
 )
 _DATA_LOST = "--data-lost discards the node's local data"
 
