@@ -197,7 +197,7 @@ class Client:
             elif error.code == "unauthenticated" and not self._token:
                 error.message += "; set token or BLIXARD_TOKEN"
             elif error.code == "unauthenticated" and endpoint.scheme != "https":
-                error.message += "; this endpoint needs no token: omit token, and unset BLIXARD_TOKEN"
+                error.message += "; get a new token, or omit token and unset BLIXARD_TOKEN to act as an administrator"
             raise
         except socket.timeout as error:
             self._drop(endpoint)
