@@ -274,6 +274,19 @@ async def test_cancellation_deletes_a_new_vm_with_its_volumes(node: InProcessNod
     await delete(node, backup)
 
 
+async def test_cancellation_spares_the_surviving_volume_of_a_deleted_vm(
+    node: InProcessNode,
+) -> None:
+    await back_up(node)
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", WaitCondition.ABSENT)
+    await begin(node)
+    assert [disk.volume for disk in node.vm("web1").spec.disks] == ["data"]
+    await cancel(node)
+    await node.wait("web1", WaitCondition.ABSENT)
+    assert not node.state.volumes["data"].deleting and volume(node, "data").exists()
+
+
 @pytest.mark.parametrize(
     ("old_pool", "new_pool", "keep_volumes"),
     [

@@ -271,7 +271,7 @@ async def test_backups_are_visible_only_to_their_tenant(node: InProcessNode) -> 
     mixed = await expect_error(restore(node, "mine", new_name="web1", replace=True))
     assert "belongs to tenant default" in mixed.message
     await restore(node, "mine")
-    assert node.vm("mine").owner == node.state.volumes["mine-2"].owner == "acme"
+    assert node.vm("mine").owner == node.state.volumes["mine"].owner == "acme"
 
 
 async def test_quotas_count_only_added_resources(node: InProcessNode) -> None:

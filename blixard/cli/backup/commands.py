@@ -424,10 +424,10 @@ async def restore(
 ) -> None:
     """Restore a VM from a backup.
 
-    A deleted VM returns as itself, and a VM with a new name is a copy. Without --node, the VM is
-    placed like a new VM. It stays stopped unless you pass --start or --live. To start a VM from its
-    replica after a host failure, use 'blixard vm recover' instead: a replica is usually newer, and
-    needs no copying.
+    A deleted VM returns as itself, and its volumes that still exist keep their current data. A VM
+    with a new name is a copy. Without --node, the VM is placed like a new VM. It stays stopped
+    unless you pass --start or --live. To start a VM from its replica after a host failure, use
+    'blixard vm recover' instead: a replica is usually newer, and needs no copying.
 
     Examples:
         blixard vm backup restore web1 --name web1-yesterday

@@ -150,7 +150,8 @@ class RestoreVmRequest(Value, frozen=True):
     `pool` is the storage pool for all disks. Empty keeps the pools of a replaced VM, and otherwise
     uses the backup's pool. With `detach`, the restore continues if the caller closes the stream.
 
-    `keep_volumes` requires `replace`. The VM keeps its current volumes and their data.
+    `keep_volumes` requires `replace`. The VM keeps its current volumes and their data. A deleted VM
+    that returns as itself always keeps those of its volumes that still exist.
 
     The replaced disks become an old disk, unless `discard_disks` is set.
 

@@ -34,6 +34,7 @@ def choose_pools(
     nodes: Sequence[str],
     replaced_vm: VmRecord | None = None,
     requested: str = "",
+    kept_pools: Sequence[str] = (),
 ) -> PoolChoice:
     """Choose each disk's pool. A disk that replaces a disk of `replaced_vm` keeps that disk's pool.
 
@@ -42,6 +43,7 @@ def choose_pools(
 
     :param nodes: the nodes that could get the VM.
     :param requested: the pool that the caller has chosen for all disks, or ''.
+    :param kept_pools: the pools of the existing volumes that the VM attaches besides its disks.
     :raises BlixardError: FAILED_PRECONDITION if the requested pool is unusable.
     """
     root_pool = stored_pool_name(spec.pool) if replaced_vm is None else replaced_vm.spec.pool
@@ -61,7 +63,7 @@ def choose_pools(
         for pool, reason in blockers.items()
         if reason
     ]
-    shared = [is_shared(state, pool) for pool in pools]
+    shared = [is_shared(state, pool) for pool in (*pools, *kept_pools)]
     if spec.protect.copies and any(shared):
         spec = replace(spec, protect=Protect())
         warnings.append("replication is turned off, because the VM has a disk on a shared pool")

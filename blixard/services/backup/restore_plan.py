@@ -21,7 +21,7 @@ from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState
 from blixard.model.volume import MIB
-from blixard.scheduler.backup import excluded_volumes, networks, restores
+from blixard.scheduler.backup import excluded_volumes, networks, restores, surviving_volumes
 from blixard.scheduler.backup.coverage import vm_change_warnings
 from blixard.scheduler.backup.devices import omit_unavailable_devices
 from blixard.scheduler.backup.pools import choose_pools, require_no_empty_pool
@@ -76,7 +76,11 @@ class RestorePlan:
         self._fence, self._node = fence, node or ctx.node_ctx.node
         self.backup, self._name = manifest.backup, request.new_name or request.name
         self._original_vm = vm_to_replace(ctx.node_ctx.state, request)
+        check_identity(ctx.node_ctx.state, request, self.backup)
+        self._tenant = self._resolve_tenant()
+        self.is_new = is_copy(ctx.node_ctx.state, request, self.backup)
         self._saved_disks = spec.disks
+        self._saved_uuids = {volume.name: volume.uuid for volume in manifest.body.volumes}
         self._spared = self._spared_volumes(ctx.node_ctx.state, self._original_vm)
         written = _written_volumes(spec, manifest, {disk.volume for disk in self._spared})
         self.body = replace(manifest.body, volumes=tuple(volume for _, volume in written))
@@ -88,10 +92,7 @@ class RestorePlan:
             spec, disks=tuple(disks), disk_mib=-(-manifest.body.root.size_bytes // MIB)
         )
         validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
-        check_identity(ctx.node_ctx.state, request, self.backup)
-        self._tenant = self._resolve_tenant()
         random = ctx.node_ctx.random
-        self.is_new = is_copy(ctx.node_ctx.state, request, self.backup)
         self.uuid = (
             generate_uuid(random) if self.is_new else (self._original_vm or self.backup).uuid
         )
@@ -133,6 +134,8 @@ class RestorePlan:
         if not self._request.keep_volumes and _names(spared) != _names(self._spared):
             message = f"the volumes of VM {self._name} changed during the restore: try again"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
+        survivors = spared if old is None else ()
+        surviving_volumes.require_attachable(state, survivors, self._node)
         adapted = restores.adapt_spec(
             state,
             self.spec,
@@ -150,6 +153,7 @@ class RestorePlan:
             nodes=[self._node],
             replaced_vm=old,
             requested=self._request.pool,
+            kept_pools=[state.volumes[disk.volume].pool or "" for disk in survivors],
         )
         self._fix_disk_pools((pools.spec.pool, *pools.volume_pools))
         names = {disk.volume for disk in adapted.spec.disks}
@@ -228,7 +232,15 @@ class RestorePlan:
         if not self._request.keep_volumes:
             pairs = zip(spec.disks, self.spec.disks, strict=True)
             blank = [new.volume for new, saved in pairs if not saved.is_backed_up]
-            self.warnings += tuple(excluded_volumes.warnings(self._saved_disks, spared, blank))
+            attached = () if old is None else spared
+            self.warnings += tuple(excluded_volumes.warnings(self._saved_disks, attached, blank))
+        if old is None and not self.is_new:
+            self.warnings += (
+                *surviving_volumes.warnings(self._name, survivors),
+                *surviving_volumes.namesake_warnings(
+                    state, self._name, self.spec.disks, spec.disks, self._tenant
+                ),
+            )
         self.warnings += restores.blank_firmware_warnings(
             spec, self.body.tpm.size_bytes, self.body.variables.size_bytes
         )
@@ -256,8 +268,16 @@ class RestorePlan:
         )
 
     def _spared_volumes(self, state: ClusterState, old: VmRecord | None) -> tuple[DiskSpec, ...]:
-        if old is None:
+        if self.is_new:
             return ()
+        if old is None:
+            return surviving_volumes.find(
+                state,
+                self._saved_disks,
+                self._saved_uuids,
+                tenant=self._tenant,
+                backup_at_ms=self.backup.created_at_ms,
+            )
         if self._request.keep_volumes:
             return old.spec.disks
         return excluded_volumes.spared_volumes(

@@ -123,6 +123,7 @@ options:
   keep_volumes:
     description:
       - With O(replace), restore no volume. The VM keeps its current volumes and their data.
+      - A deleted VM that returns as itself always keeps those of its volumes that still exist.
       - To restore a lost volume in place, use O(state=disk_restored) with its name in O(new_volume).
     type: bool
     default: false
