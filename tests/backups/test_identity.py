@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from blixard.hypervisor.fake import content
 from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.model.vm_backup import VmBackup
-from tests.backups.test_restore import stop
+from tests.backups.test_restore import ACME, stop
 from tests.services.vm.test_static_addresses import static
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import (
@@ -52,6 +54,26 @@ async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InPro
     last = await restore(node, replace=True, backup=old.id)
     assert any(f"was taken of VM {old.uuid}, not of" in text for text in last.warnings)
     assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "new")
+
+
+async def test_an_earlier_namesake_is_named_only_to_its_tenant(node: InProcessNode) -> None:
+    await back_up(node)
+    earlier = await back_up(node)
+    await node.apply(state=DesiredState.ABSENT, force=True)
+    await node.wait("web1", WaitCondition.ABSENT)
+    await node.upload(b"own" * 512, name="own", **ACME)
+    await node.apply(image="own", **ACME)
+    await node.wait("web1", WaitCondition.DEFINED)
+    newest = await back_up(node, **ACME)
+    cases: list[tuple[dict[str, Any], bool]] = [
+        ({}, True),
+        (ACME, False),
+        ({"tenant": "acme"}, False),
+        ({"backup": newest.id}, False),
+    ]
+    for options, is_named in cases:
+        last = await restore(node, new_name="copy", dry_run=True, **options)
+        assert (last.backup, earlier.id in " ".join(last.warnings)) == (newest.id, is_named)
 
 
 async def test_verifying_a_vm_ignores_its_namesakes_backups(node: InProcessNode) -> None:

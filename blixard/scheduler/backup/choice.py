@@ -61,6 +61,16 @@ def best_backup(candidates: Sequence[VmBackup]) -> VmBackup | None:
     return next(iter(rank_backups(candidates)), None)
 
 
+def earlier_namesake_backup(backups: Sequence[VmBackup], chosen: VmBackup) -> VmBackup | None:
+    """Return the best backup of the VM that had the name before the VM of `chosen`, if any."""
+    earlier = [
+        backup
+        for backup in backups[: backups.index(chosen)]
+        if backup.cluster_id == chosen.cluster_id and backup.uuid != chosen.uuid
+    ]
+    return best_backup(candidates_for_copy(earlier, chosen.cluster_id, None))
+
+
 def needs_explicit_id(backup: VmBackup) -> bool:
     """Return whether a backup may overwrite a VM only if the caller gives the backup's ID."""
     return not backup_point(backup).is_usable

@@ -109,6 +109,12 @@ async def select_backup(
             field="backup",
         )
     warnings = list(_selection_warnings(backup, backups, cluster_id, overwrites or source))
+    # A playbook may have recreated a deleted VM, whose empty successor has the newest backup.
+    if not backup_id and (earlier := backup_choice.earlier_namesake_backup(backups, backup)):
+        warnings.append(
+            f"an earlier VM named {name} ({earlier.uuid}) has backups too: to restore that VM's "
+            f"data instead, give the backup ID {earlier.id}"
+        )
     if (owner := overwrites.owner if overwrites else tenant) not in {"", backup.tenant}:
         warnings.append(
             f"backup {backup.id} belongs to tenant {backup.tenant}, and the restore gives its "

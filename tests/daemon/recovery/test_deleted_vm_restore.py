@@ -102,3 +102,24 @@ async def test_a_volume_on_a_lost_host_blocks_until_its_removal(cluster: Operate
     await cluster.run("cluster remove node2 --data-lost")
     await cluster.run("vm backup restore db --start")
     await cluster.assert_runs_with("db", saved)
+
+
+@pytest.mark.parametrize("retention", ["0", "7d"])
+async def test_the_original_returns_after_an_empty_namesake(
+    cluster: OperatedCluster, retention: str
+) -> None:
+    saved = await cluster.add_vm("db")
+    original = await cluster.client.backup_vm("db")
+    await delete(cluster)
+    await cluster.run(f"cluster retention --keep {retention}")
+    await cluster.add_vm("db")
+    newest = cluster.write("db", "namesake")
+    await cluster.run("vm backup create db")
+    assert original.uuid[:8] in await cluster.run("vm backup list db")
+    await delete(cluster)
+    if retention == "0":
+        output = await cluster.run("vm backup restore db --dry-run")
+        assert f"give the backup ID {original.id}" in output
+    await cluster.run(f"vm backup restore db {original.id} --start")
+    await cluster.assert_runs_with("db", [saved[0], newest[1]])
+    assert cluster.vm("db").uuid == original.uuid
