@@ -56,6 +56,19 @@ async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InPro
     assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "new")
 
 
+async def test_another_vms_backup_drops_the_user_data_with_a_warning(node: InProcessNode) -> None:
+    old = await back_up(node)
+    await recreate(node)
+    await node.apply(user_data="#cloud-config\nruncmd: [mkfs /dev/vdb]\n")
+    await stop(node)
+    for dry_run in (True, False):
+        last = await restore(node, replace=True, backup=old.id, dry_run=dry_run)
+        assert any("VM web1 loses its user-data" in text for text in last.warnings)
+    assert not node.vm("web1").sealed_user_data
+    last = await restore(node, replace=True, backup=old.id, dry_run=True)
+    assert not any("user-data" in text for text in last.warnings)
+
+
 async def test_an_earlier_namesake_is_named_only_to_its_tenant(node: InProcessNode) -> None:
     await back_up(node)
     earlier = await back_up(node)

@@ -179,6 +179,17 @@ def address_warnings(saved: Sequence[NicSpec], restored: Sequence[NicSpec]) -> t
     )
 
 
+def user_data_warnings(vm: VmRecord, backup_uuid: str) -> tuple[str, ...]:
+    """Warn if a VM loses its user-data, because it is replaced with another VM's backup."""
+    if vm.uuid == backup_uuid or not (vm.sealed_user_data or vm.spec.user_data):
+        return ()
+    return (
+        f"VM {vm.name} loses its user-data, because the backup is of another VM and cloud-init "
+        "would run the user-data again on the restored disks. The guest accepts the SSH keys that "
+        "are on those disks. If you set the user-data again, do so after the guest has booted",
+    )
+
+
 def _free_volume_name(
     volume: str,
     old_vm_name: str,

@@ -247,6 +247,7 @@ class RestorePlan:
         if old is not None:
             self.warnings += restores.address_warnings(self.spec.nics, spec.nics)
             self.warnings += vm_change_warnings(state, old, replace(old, spec=spec))
+            self.warnings += restores.user_data_warnings(old, self.backup.uuid)
         if old is not None and fenced_vm is None:
             self.warnings += restores.survivor_warnings(old, names)
         if fenced_vm is not None:
