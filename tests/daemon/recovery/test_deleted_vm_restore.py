@@ -34,6 +34,7 @@ async def follow(cluster: OperatedCluster, output: str) -> None:
 
 async def test_the_vm_returns_with_its_surviving_volume(cluster: OperatedCluster) -> None:
     saved, newest = await deleted_after_backup(cluster)
+    assert "DeleteVm" in await cluster.run("audit list --method DeleteVm --vm db")
     await cluster.run("volume resize db-data --size 2MiB")
     for option in ("--dry-run", "--start"):
         output = await cluster.run(f"vm backup restore db {option}")
