@@ -124,3 +124,15 @@ async def test_the_original_returns_after_an_empty_namesake(
     await cluster.run(f"vm backup restore db {original.id} --start")
     await cluster.assert_runs_with("db", [saved[0], newest[1]])
     assert cluster.vm("db").uuid == original.uuid
+
+
+async def test_a_surviving_shared_volume_turns_replication_off(cluster: OperatedCluster) -> None:
+    await cluster.add_hosts("node2")
+    await cluster.add_shared_pool()
+    await cluster.add_vm("db")
+    await cluster.replicate("db")
+    await cluster.run("vm backup create db")
+    await delete(cluster)
+    await cluster.run("volume move db-data --pool shared --wait")
+    assert "replication is turned off" in await cluster.run("vm backup restore db --start")
+    assert [disk.volume for disk in cluster.vm("db").spec.disks] == ["db-data"]
