@@ -87,6 +87,7 @@ async def test_a_clone_and_a_drain_wait_for_the_base_image(
     await cluster.run("vm backup create web")
     await cluster.client.set_vm_retention(0)
     await cluster.run("vm delete web --force")
+    await cluster.run("volume delete web-data")
     await cluster.run("image delete tiny:1")
     await cluster.run("vm backup restore web --live --node node2")
     assert not cluster.state.images["tiny:1"].holders
