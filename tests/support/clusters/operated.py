@@ -10,6 +10,7 @@ import shlex
 import shutil
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
+from contextvars import ContextVar
 from pathlib import Path
 from subprocess import CompletedProcess
 from uuid import uuid4
@@ -39,6 +40,8 @@ from tests.support.waiting import is_unavailable, until
 IMAGE_CONTENT = b"x" * 65536
 WAIT_SECONDS = 120.0
 _POLL_SECONDS = 0.5
+_current_boot_id = ContextVar[str]("boot_id")
+"""A daemon's tasks inherit the value, so hosts that start at the same time keep their own IDs."""
 
 
 class Host:
@@ -92,7 +95,8 @@ class Host:
         return load(self.settings_file, {}, {}).settings
 
     async def start(self) -> None:
-        self._monkeypatch.setenv("BOOT_ID", str(self._boot_id))
+        _current_boot_id.set(self.boot_id)
+        self._monkeypatch.setattr("blixard.daemon.host.facts.boot_id", _current_boot_id.get)
         self.daemon = Daemon(self.load_settings())
         await self.daemon.start()
 
