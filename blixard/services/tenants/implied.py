@@ -6,6 +6,8 @@ from collections.abc import Container, Iterator
 
 from blixard.services.tenants.postponed import Key, vm_blocker
 from blixard.services.tenants.resources import valid_tokens
+from blixard.state.activities import vm_activities
+from blixard.state.activities.kinds import Resource
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm import retention
@@ -31,7 +33,7 @@ def _disks(state: ClusterState, tenant: str, tables: Container[str]) -> Iterator
     """Yield the volumes and old disks that are deleted with their VMs."""
     vms = [vm for vm in state.vms.values() if "vms" in tables and vm.owner == tenant]
     deleted = state.retained_vms() if "deleted_vms" in tables else []
-    planned = {vm.uuid: vm for vm in vms if not (vm.drill or vm_blocker(state, vm))} | {
+    planned = {vm.uuid: vm for vm in vms if not vm_blocker(state, vm)} | {
         vm.uuid: vm
         for vm in deleted
         if vm.owner == tenant and not unreachable_reason(state, vm.node)
@@ -39,10 +41,11 @@ def _disks(state: ClusterState, tenant: str, tables: Container[str]) -> Iterator
     for vm in planned.values():
         if vm.cloning:
             yield from (("volume", name) for name in vm.cloning.volumes)
+    in_use = vm_activities.reserved(planned.values(), Resource.OLD_DISK)
     for key, disk in state.old_disks.items():
         # The record remains until the disk's node has deleted the files.
         if disk.node not in state.nodes or unreachable_reason(state, disk.node):
             continue
         owner = planned.get(disk.vm)
-        if owner and (retention.is_deleted_with(state, disk, owner) or owner.returning_to == key):
+        if owner and (retention.is_deleted_with(state, disk, owner) or key in in_use):
             yield "old_disk", key
