@@ -391,10 +391,9 @@ class PeerConnections:
 
     def _has_recent_join(self) -> bool:
         since_ms = (time.time() - 2 * FIRST_CALL_SECONDS) * 1000
-        return any(
-            member.joined_at_ms > since_ms and member.name != self._identity.name
-            for member in self._node.state.members.values()
-        )
+        members = self._node.state.members
+        # This node's own join counts too: after its restart, the members' idle channels reconnect.
+        return len(members) > 1 and any(each.joined_at_ms > since_ms for each in members.values())
 
     def _is_relayed(self, member_id: int) -> bool:
         return self.relay.is_relayed(member_id)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -135,6 +136,11 @@ def test_the_port_tests_of_a_join_cause_no_warning(daemons: Daemons) -> None:
     host.start()
     with Client(member.endpoint) as inside, Client(host.endpoint) as outside:
         outside.enter_cluster([api], inside.create_enrolment()[0])
-    member.wait_event("a connection had no certificate, which is expected during a join")
+    member.wait_event("connected to a member")
+    # Like a member's idle channel, which reconnects after the host's restart and makes no call.
+    address, port = host.settings["cluster.bind_address"].split(":")
+    socket.create_connection((address, int(port))).close()
+    for daemon in (member, host):
+        daemon.wait_event("a connection had no certificate, which is expected during a join")
     assert "refused a peer" not in member.log + host.log
     assert "failed to send Raft messages" not in member.log
