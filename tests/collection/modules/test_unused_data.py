@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import shutil
+from contextlib import closing
 from functools import partial
 from pathlib import Path
+from typing import Any
 from uuid import uuid4
 
+from ansible_collections.blixard.core.plugins.module_utils import _client, _unused_data
 from blixard.client import Client
 from tests.collection.modules.conftest import Task
 from tests.support.clusters.stray_data import refused_volume
@@ -65,3 +68,21 @@ def test_refused_deletion_is_trashed_and_deleted_once(task: Task, daemon: Daemon
         preview, done, repeated = (change(state=state, check=on) for on in (True, False, False))
         assert (preview["changed"], done["changed"], repeated["changed"]) == (True, True, False)
         assert preview["diff"] == done["diff"]
+
+
+def test_entry_that_disappears_after_the_listing_counts_as_absent(daemon: DaemonProcess) -> None:
+    with Client(daemon.endpoint) as client:
+        entry = refused_volume(client, daemon.data_dir, "fleeting")
+
+        class OvertakenClient(_client.Client):
+            def call(self, method: str, *arguments: Any, **options: Any) -> Any:
+                if method.endswith("/DeleteUnusedData"):
+                    client.delete_unused_data(entry.id)
+                return super().call(method, *arguments, **options)
+
+        params = {"node": entry.node, "id": entry.id, "state": "absent"}
+        params |= dict.fromkeys(("old_cluster_is_off", "ignore_protection"), False)
+        with closing(OvertakenClient([daemon.endpoint])) as overtaken:
+            result = _unused_data.apply(overtaken, params, check_mode=False)
+    assert not result["changed"]
+    assert result["msg"] == f"{entry.node} does not list entry {entry.id}"

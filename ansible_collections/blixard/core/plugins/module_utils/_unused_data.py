@@ -34,12 +34,10 @@ def info(client: Client, params: dict) -> dict:
 def apply(client: Client, params: dict, check_mode: bool) -> dict:
     """Adopt or delete an entry, and return the task result."""
     subject = f"entry {params['id']}"
-    entries, warnings = _list(client, params["node"], None)
-    entry = next((entry for entry in entries if entry["id"] == params["id"]), None)
+    unlisted = dict(change_result(subject, None, None, check_mode), msg=f"{params['node']} does not list {subject}")
+    entry = _find(client, params["node"], params["id"])
     if entry is None:
-        if warnings:  # The entry may be in the storage that the list omits.
-            raise ApiError("unavailable", f"{subject} is not listed, but {warnings[0]}")
-        return dict(change_result(subject, None, None, check_mode), msg=f"{params['node']} does not list {subject}")
+        return unlisted
     request = {
         "node": params["node"],
         "id": params["id"],
@@ -52,7 +50,14 @@ def apply(client: Client, params: dict, check_mode: bool) -> dict:
         after = dict(before, kind="trash", expires=True) if to_trash else None
         if to_trash and entry["kind"] == "trash" and entry.get("expires_at_ms"):
             return change_result(subject, after, after, check_mode)
-        client.call(_DELETE, dict(request, **_given(to_trash=to_trash, ignore_protection=params["ignore_protection"])))
+        request.update(_given(to_trash=to_trash, ignore_protection=params["ignore_protection"]))
+        try:
+            client.call(_DELETE, request)
+        except ApiError as error:
+            # The node deletes expired entries automatically, possibly after the listing.
+            if error.code != "not_found" or _find(client, params["node"], params["id"]):
+                raise
+            return unlisted
         return change_result(subject, before, after, check_mode)
     spec = {name: params[name] for name in ("vcpus", "firmware", "secure_boot", "tpm") if params[name] is not None}
     if params["memory"]:
@@ -131,6 +136,15 @@ def existing_disk_warnings(client: Client, pool: dict) -> list[str]:
     return [
         f"the path of pool {name} already has {format_count(len(found), 'disk')} of another pool: see blixard_pool_import"
     ]
+
+
+def _find(client: Client, node: str, entry_id: str) -> dict | None:
+    """Return an entry, or None if the node certainly does not have it."""
+    entries, warnings = _list(client, node, None)
+    entry = next((entry for entry in entries if entry["id"] == entry_id), None)
+    if entry is None and warnings:  # The entry may be in the storage that the list omits.
+        raise ApiError("unavailable", f"entry {entry_id} is not listed, but {warnings[0]}")
+    return entry
 
 
 def _list(client: Client, node: str | None, pool: str | None) -> tuple[list[dict], list[str]]:
