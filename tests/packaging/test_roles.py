@@ -282,3 +282,24 @@ def test_variables_of_tasks_cannot_collide_with_those_of_a_playbook() -> None:
     }
     assert "blixard_startup_files" in names
     assert [name for name in names if not name.startswith(("blixard_", "ansible_"))] == []
+
+
+def tasks_with_inherited_keywords(
+    tasks: list[dict[str, Any]], inherited: dict[str, Any]
+) -> Iterator[dict[str, Any]]:
+    for task in tasks:
+        yield inherited | task
+        for section in ("block", "rescue", "always"):
+            yield from tasks_with_inherited_keywords(task.get(section, []), inherited | task)
+
+
+def test_a_task_that_runs_once_really_ignores_an_unreachable_host() -> None:
+    """With run_once, ignore_unreachable has no effect unless errors are ignored too."""
+    ignores_errors = {
+        task["name"]: task.get("ignore_errors")
+        for file in ROLES.glob("*/tasks/**/*.yml")
+        for task in tasks_with_inherited_keywords(yaml.safe_load(file.read_text()), {})
+        if task.get("run_once") and task.get("ignore_unreachable")
+    }
+    assert ignores_errors
+    assert [name for name, ignores in ignores_errors.items() if not ignores] == []

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 
 from ansible_collections.blixard.core.roles.node.files import upgrade_survey
 from blixard.model.replicated.commands import OLDEST_SERVED_LEVEL
@@ -75,9 +77,14 @@ class Installation:
 
     def run_role(self, file: str, **variables: object) -> tuple[int, str]:
         task = {"ansible.builtin.include_role": {"name": "blixard.core.node", "tasks_from": file}}
-        play = {"hosts": "all", "gather_facts": False, "tasks": [task]}
+        return self.run_play({"hosts": "all", "gather_facts": False, "tasks": [task]}, **variables)
+
+    def run_play(
+        self, play: dict[str, object], other_hosts: str = "", **variables: object
+    ) -> tuple[int, str]:
         play["environment"] = {"PATH": f"{self.root}/usr/bin:/usr/bin:/bin"}
         (self.root / "play.yml").write_text(json.dumps([play]))
+        (self.root / "hosts").write_text(f"[blixard]\nn1 ansible_connection=local\n{other_hosts}")
         defaults = {
             "ansible_python_interpreter": sys.executable,
             "blixard_root": str(self.root),
@@ -86,7 +93,7 @@ class Installation:
         }
         done = subprocess.run(
             [
-                *(Path(sys.executable).with_name("ansible-playbook"), "-i", "n1,", "-c", "local"),
+                *(Path(sys.executable).with_name("ansible-playbook"), "-i", "hosts"),
                 *("-e", json.dumps(defaults | variables), "play.yml"),
             ],
             env=local_environment(self.root, ANSIBLE_COLLECTIONS_PATH=str(ROOT)),
@@ -228,6 +235,31 @@ def test_joint_upgrade_of_the_first_release_needs_no_high_availability(
     assert host.was_told_to_stop()
     record = json.loads(host.record.read_text())
     assert record == {"node": "n1", "members": ["n1"], "level": 7, "arm_ha": False}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_joint", "refusal"),
+    [(True, "These hosts are unreachable: n2"), (False, "n2: the host is unreachable")],
+    ids=["joint", "rolling"],
+)
+def test_upgrade_explains_that_a_host_is_unreachable(
+    install: Install, old: Path, last: Path, is_joint: bool, refusal: str
+) -> None:
+    host = install(old if is_joint else last)
+    host.start()
+    playbook = ROOT / "ansible_collections/blixard/core/playbooks/rolling_upgrade.yml"
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        code, output = host.run_play(
+            yaml.safe_load(playbook.read_text())[0],
+            f"n2 ansible_host=127.0.0.1 ansible_port={closed.getsockname()[1]}",
+            ansible_become=False,
+            blixard_joint_upgrade=is_joint,
+            blixard_settings={"node": {"name": "n1", "run_dir": str(host.daemon.run_dir)}},
+        )
+    assert code and refusal in output, output
+    assert not host.record.exists() and not host.was_told_to_stop()
 
 
 @pytest.mark.slow

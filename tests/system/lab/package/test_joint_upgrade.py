@@ -134,7 +134,11 @@ def test_wheel_after_the_removal_of_a_dead_member(
     consensus: str,
 ) -> None:
     variables = build(old, last_release, tmp_path)
-    settings = {"blixard_consensus": consensus}
+    # Without keepalives, SSH waits forever on the bootstrap's connection to the killed host.
+    settings = {
+        "blixard_consensus": consensus,
+        "ansible_ssh_extra_args": "-oServerAliveInterval=15",
+    }
     joint = {**wheel_variables(release), "blixard_joint_upgrade": True}
     with lab_hosts("joint-wheel", "--bare", "--with-libvirt") as hosts:
         hosts.write_inventory(dict.fromkeys(NODES, settings), relays=[])

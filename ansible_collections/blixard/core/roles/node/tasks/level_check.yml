@@ -7,6 +7,7 @@
   changed_when: false
   check_mode: false
   ignore_unreachable: true # a later task reports the host
+  any_errors_fatal: false # Otherwise an unreachable host ends the play, even if it is ignored.
 
 - name: Record the host's feature level
   ansible.builtin.set_fact:

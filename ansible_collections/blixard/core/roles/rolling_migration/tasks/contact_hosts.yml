@@ -4,6 +4,7 @@
   ansible.builtin.setup:
     gather_subset: [min]
   ignore_unreachable: true
+  any_errors_fatal: false # Otherwise an unreachable host ends the play, even if it is ignored.
 
 - name: Ask the host's daemon for the nodes
   blixard.core.blixard_rolling_step:

@@ -13,6 +13,7 @@
   changed_when: false
   failed_when: false
   ignore_unreachable: true
+  ignore_errors: true # With run_once, an unreachable host would otherwise still end the play.
 
 - name: Release the maintenance lock through any other host
   blixard.core.blixard_maintenance_lock: *release

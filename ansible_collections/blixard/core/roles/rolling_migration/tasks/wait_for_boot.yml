@@ -11,6 +11,7 @@
       ansible.builtin.setup:
         gather_subset: [min]
       ignore_unreachable: true
+      any_errors_fatal: false # Otherwise an unreachable host ends the play, even if it is ignored.
 
     - name: Wait until the node has caught up with the cluster
       blixard.core.blixard_rolling_step:
