@@ -73,6 +73,8 @@ CALL_TIMEOUT_SECONDS = 5.0
 """Timeout for the requests that `PeerConnections.call_peer` sends, such as health checks."""
 ANNOUNCE_SECONDS = 5.0
 """Interval at which a non-voter, or a voter without a leader, contacts the other members."""
+_RESTART_SECONDS = 30.0
+"""How long a host may take from its admission to its restart as a member."""
 ISSUE_TIMEOUT_SECONDS = 20.0
 """Timeout for one voter to issue a certificate before the next voter is tried."""
 
@@ -390,7 +392,7 @@ class PeerConnections:
             await self._missed_members.run(members_to_ask, self.call_peer)
 
     def _has_recent_join(self) -> bool:
-        since_ms = (time.time() - 2 * FIRST_CALL_SECONDS) * 1000
+        since_ms = (time.time() - _RESTART_SECONDS - FIRST_CALL_SECONDS) * 1000
         members = self._node.state.members
         # This node's own join counts too: after its restart, the members' idle channels reconnect.
         return len(members) > 1 and any(each.joined_at_ms > since_ms for each in members.values())
