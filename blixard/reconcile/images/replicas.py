@@ -142,7 +142,9 @@ class ImageReplicas:
             _log.error("image replica is damaged or missing", sha256=sha256)
             await self._ports.propose(ReportImage(sha256=sha256, node=node, damaged=True))
 
-    async def fetch_if_missing(self, sha256: str, on_progress: TransferCallback) -> None:
+    async def fetch_if_missing(
+        self, sha256: str, on_progress: TransferCallback = _ignore_progress
+    ) -> None:
         """Fetch an image if its file is missing. A damaged file is left unchanged.
 
         Use this for a disk that is already based on the image.

@@ -26,7 +26,9 @@ from blixard.reconcile.vm.pool_files import disk_exists, relocate_snapshots, rem
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
 from blixard.reconcile.vm.takeover import FailoverFiles
 from blixard.state.disk_moves import move_blocker
+from blixard.state.pools.capabilities import capabilities_of
 from blixard.state.pools.disks import StoredDisk, find_disk, is_shared
+from blixard.state.vm.lost_disks import needs_base_image
 
 _log = structlog.get_logger(__name__)
 
@@ -190,8 +192,8 @@ class DiskMover:
         try:
             if may_start:
                 await refuse_foreign_snapshots(ports.backend, ports.pools.paths, [disk], "the move")
-            if may_start and vm and not disk.ref.volume and is_shared(ports.state(), target):
-                await FailoverFiles(ports).save(vm, target)
+            if may_start and vm and not disk.ref.volume:
+                await self._prepare_root(vm, target)
             progress = _Progress(ports, disk, vm, self._on_progress)
             async with ports.bulk.job(JobKind.MOVE):
                 moved = await ports.backend.move_disk(move, progress.update)
@@ -208,6 +210,14 @@ class DiskMover:
         if vm is not None:
             await self._resume(vm)
         await ports.read_index()
+
+    async def _prepare_root(self, vm: VmRecord, target: str) -> None:
+        ports, state = self._ports, self._ports.state()
+        if is_shared(state, target):
+            await FailoverFiles(ports).save(vm, target)
+        # A VM in an RBD pool can arrive without its base image, which a disk file needs.
+        if capabilities_of(state, target).files and not needs_base_image(state, vm):
+            await ports.images.fetch_if_missing(vm.image_sha256)
 
     def _describe(
         self, disk: StoredDisk, vm: VmRecord | None, target: str, *, may_start: bool

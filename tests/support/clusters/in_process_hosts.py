@@ -124,7 +124,7 @@ class FakeImages:
     async def hold(self, sha256: str, **_: Any) -> AsyncIterator[Path]:
         yield self._path
 
-    async def fetch_if_missing(self, sha256: str, told: Any) -> None:
+    async def fetch_if_missing(self, sha256: str, told: Any = None) -> None:
         """It is there."""
 
 

@@ -178,7 +178,9 @@ class IncomingMigrations:
         self, domain: Domain, layout: TargetLayout, sockets: MigrationSockets
     ) -> None:
         """Prepare the directories and start listening for the domain's files."""
-        async with prepare_storage(domain, _check_base_only):
+        # A shared root disk exists already, and its driver knows whether it needs the base image.
+        is_kept, driver_check = domain.overlay.must_exist, self.client.storage.create_root_disk
+        async with prepare_storage(domain, driver_check if is_kept else _check_base_only):
             for disk in domain.disks:
                 if not is_rbd(disk.path):
                     await asyncio.to_thread(make_directory, Path(disk.path).parent)
