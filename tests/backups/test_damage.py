@@ -133,6 +133,19 @@ async def test_known_damage_is_shown_until_it_is_repaired(node: InProcessNode) -
     assert not list((store_path(node) / "work").iterdir())
 
 
+async def test_restore_does_not_advise_the_damaged_backup_that_it_skips(
+    node: InProcessNode,
+) -> None:
+    intact, overwritten = await back_up(node), seeded_bytes("overwritten")
+    content.write(volume(node, "data"), 5 * BLOCK, overwritten)
+    damaged = await back_up(node)
+    flip_bit(node, overwritten[:32])
+    await verify_backups(node)
+    reply = await restore(node, new_name="copy", dry_run=True)
+    assert reply.backup == intact.id
+    assert reply.selection.endswith(f"The newer backup {damaged.id} is damaged")
+
+
 async def test_only_backups_that_need_the_damaged_chunk_are_marked(node: InProcessNode) -> None:
     old = await back_up(node)
     content.write(volume(node, "data"), 5 * BLOCK, seeded_bytes("overwritten"))

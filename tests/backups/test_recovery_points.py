@@ -96,7 +96,7 @@ async def test_restore_skips_a_bad_backup_and_says_why(node: InProcessNode) -> N
     restored, listing = await restore(node, replace=True), await list_backups(node, "web1")
     assert (restored.backup, listing.best_backup, disks(node)) == (good.id, good.id, expected)
     assert not listing.default_backup
-    assert f"{bad} failed its restore drill" in restored.selection
+    assert f"{bad} failed its restore drill. To restore that backup" in restored.selection
     assert restored.warnings == listing.warnings == (restored.selection,)
 
     await delete(node, good)

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.model.recovery_point import PointVerdict
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup, backup_point, rank_backups
 from blixard.state.cluster import ClusterState
@@ -89,10 +90,9 @@ def explain_choice(chosen: VmBackup, candidates: Sequence[VmBackup]) -> str:
         return text
     skipped = len(candidates) - 1 - candidates.index(chosen)
     subject = "The newer backup" if skipped == 1 else f"{skipped} newer backups are bad: backup"
-    return (
-        f"{text}. {subject} {newest.id} {backup_point(newest).verdict.phrase}. To restore that "
-        "backup, give its ID"
-    )
+    fault = backup_point(newest).verdict
+    advice = "" if fault is PointVerdict.DAMAGED else ". To restore that backup, give its ID"
+    return f"{text}. {subject} {newest.id} {fault.phrase}{advice}"
 
 
 def is_in_history_of(vm: VmRecord, cluster_id: str, backup: VmBackup) -> bool:
