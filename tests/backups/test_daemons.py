@@ -27,9 +27,11 @@ from tests.backups.test_create import Stuck
 from tests.conftest import Daemons
 from tests.daemon.migration.test_migration import settings
 from tests.support.clusters.seed_node import SeedNode
+from tests.support.clusters.stray_data import delete_old_disks
 from tests.support.programs.daemon import scratch_directory
 from tests.support.tasks import start_task
 from tests.support.vm.backups import BLOCK, seeded_bytes, store_files
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -220,6 +222,8 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
             assert not any(item.problem for item in client.verify_vm_backups())
             client.delete_vm_backups([backup.id for backup in client.vm_backups()])
             assert [path.name for path in store_files(store, "")] == ["blixard-store.json"]
+            delete_old_disks(client)  # A restore that has finished keeps the former disks.
+            wait_until(lambda: not client.old_disks(), "the old disks are deleted")
             assert (len(list(files.vms.iterdir())), len(list(files.volumes.glob("*.qcow2")))) == (
                 1,
                 1,

@@ -51,7 +51,7 @@ def test_cancelled_and_completed_replacement(node: DaemonProcess, tmp_path: Path
         earlier_packs = store_files(node.root / "nas", "packs")
         volume = node.data_dir / "volumes" / f"{client.volume('data').uuid}.qcow2"
         subprocess.run(["qemu-io", "-c", "write -P 7 20M 1M", volume], check=True)
-        client.backup_vm(NAME)
+        backup = client.backup_vm(NAME)
         client.start_vm(NAME)
         wait_for_records()
         client.stop_vm(NAME, force=True)
@@ -68,7 +68,11 @@ def test_cancelled_and_completed_replacement(node: DaemonProcess, tmp_path: Path
         is_unchanged = files() == replaced  # pytest would print both values
         assert is_unchanged
 
-        client.restore_vm(NAME, replace=True, live=True)
+        # The first attempt has marked the backup as damaged, which would prevent the second.
+        hidden.rename(pack)
+        assert not any(item.problem for item in client.verify_vm_backups(NAME))
+        pack.rename(hidden)
+        client.restore_vm(NAME, backup=backup.id, replace=True, live=True)
         wait_for_records()
         client.update_vm(VmSpec(name=NAME, disk_limit_iops=500))
         wait(WaitCondition.APPLIED)
@@ -78,4 +82,6 @@ def test_cancelled_and_completed_replacement(node: DaemonProcess, tmp_path: Path
         client.wait_snapshot(NAME, "waiting", timeout_seconds=SECONDS)
         wait_for_records()
         client.backup_vm(NAME)
-        assert len(files()) == len(replaced)
+        # The only additional files are the replaced disks, which form one old disk.
+        assert len(client.old_disks(NAME)) == 1
+        assert len(files()) == len(replaced) + 1 + len(disks)

@@ -10,6 +10,7 @@ from random import Random
 
 from blixard.model.vm import Power, WaitCondition
 from blixard.model.vm_recovery import OldDisk, OldDiskState
+from tests.support.clusters.stray_data import delete_old_disks
 from tests.system.lab.moves.host import Host
 from tests.system.lab.sequences.cluster import TIMEOUT_SECONDS, Cluster, wait_resolved
 from tests.system.lab.sequences.compare import check_all, file_difference
@@ -120,20 +121,23 @@ class ReturnToOldDisk(Step):
     def run(self, cluster: Cluster, model: Model) -> None:
         first = _fail_over(cluster, model, self.vm)
         (old,) = _kept_old_disks(cluster, first)
-        later = deepcopy(model)
-        self.apply(later)
+        returned = deepcopy(model)
+        self.apply(returned)
+        later = deepcopy(returned)
         if later.vms[self.vm].power is Power.RUNNING:
             Write(self.vm, self.seed).run(cluster, later)
             Write(self.vm, self.seed).apply(later)
         check_all(cluster, later)
         is_off = bool(self.host_is_off)
         second = _lose_host(cluster, self.vm) if is_off else cluster.host_of(self.vm)
-        # Without that host, only the replica has the later writes, so overwriting it needs force.
+        # Without that host, only the replica has the later writes, so leaving them needs force.
         cluster.client.recover_vm(self.vm, old_disk=old.id, host_is_off=is_off, force=is_off)
         cluster.client.wait_vm(self.vm, [WaitCondition.DEFINED], timeout_seconds=TIMEOUT_SECONDS)
         assert cluster.host_of(self.vm) is first
         if is_off:
             _power_on(cluster, second)
+        # A replica with the later writes becomes an old disk too, before its node overwrites it.
+        check_all(cluster, returned)
         _check_and_delete_old_disks(cluster, second, self.vm, later.vms[self.vm])
 
     def apply(self, model: Model) -> None:
@@ -143,6 +147,7 @@ class ReturnToOldDisk(Step):
 def _fail_over(cluster: Cluster, model: Model, vm: str) -> Host:
     """Return the VM's former host, which is running again."""
     check_all(cluster, model)  # With an up-to-date replica, the failover must lose nothing.
+    _delete_old_disks(cluster)  # Earlier restores have left some.
     cluster.wait_replica_reported(vm)
     host = _lose_host(cluster, vm)
     cluster.client.recover_vm(vm, from_node=host.name, host_is_off=True)
@@ -175,14 +180,21 @@ def _kept_old_disks(cluster: Cluster, host: Host) -> tuple[OldDisk, ...]:
 
 
 def _check_and_delete_old_disks(cluster: Cluster, host: Host, name: str, vm: Vm) -> None:
+    kept = _kept_old_disks(cluster, host)
+    assert not vm.is_replicated or host.name in {old.node for old in kept}, kept
+    for old in kept if vm.is_replicated else ():
+        paths = {Path(path).stem: path for path in old.paths}
+        for label, disk in vm.disks.items():
+            path = paths[cluster.volume_name(label) or ROOT]
+            found = file_difference(cluster.hosts[old.node], path, label, disk)
+            assert not found, f"WRONG DATA: the old disk {label} of {name} {found}"
+    assert not any(old.split_brain_at_ms for old in kept), f"{host.name} has started the old guest"
+    _delete_old_disks(cluster)
+
+
+def _delete_old_disks(cluster: Cluster) -> None:
     client = cluster.client
-    paths = {Path(path).stem: path for old in _kept_old_disks(cluster, host) for path in old.paths}
-    for label, disk in vm.disks.items() if vm.is_replicated else ():
-        found = file_difference(host, paths[cluster.volume_name(label) or ROOT], label, disk)
-        assert not found, f"WRONG DATA: the old disk {label} of {name} {found}"
-    for old in client.old_disks():
-        assert not old.split_brain_at_ms, f"{host.name} has started the old guest"
-        client.delete_old_disk(old.id)
+    delete_old_disks(client)
     wait_resolved(lambda: "".join(map(str, client.old_disks())), "the old disks are deleted")
 
 
