@@ -93,6 +93,8 @@ REPLACING = {
 NO_COMMAND = {
     "a token cannot be changed, so the module replaces it": "token.*",
     "only `image import` has the flag, and needs the content": "image.tenant image.metadata",
+    "a webhook accepts only the default, so `set-webhook` has no flag": "notification_target."
+    "smtp_security",
     "only `vm create` has the flag, which applies to the first boot": "vm.hostname "
     "vm.network_config vm.dns_servers vm.dhcp_identifier",
 }

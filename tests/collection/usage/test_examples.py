@@ -33,6 +33,7 @@ from tests.support.ssh.public_keys import public_key
 PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
 FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
 FILES.remove(PLUGINS / "modules/blixard_offsite_copy.py")  # test_offsite_copy.py has an S3 server
+FILES.remove(PLUGINS / "modules/blixard_rolling_step.py")  # its role reboots hosts: see the lab
 DISK = b"\1" * 2**20
 SHA256 = hashlib.sha256(DISK).hexdigest()
 IMAGES = (

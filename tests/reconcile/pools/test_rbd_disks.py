@@ -92,10 +92,6 @@ async def test_open_image_is_refused_and_passes_through_the_trash(
         with pytest.raises(DeletionRefusedError, match="is in use"):
             await gate.admit(data, Cause.UNRECORDED)
     (entry_id,) = gate.trash.entries
-    for change, images in (
-        (upkeep.add, [f"volume-{uuid}.trash-{entry_id}"]),
-        (upkeep.restore, [f"volume-{uuid}"]),
-        (upkeep.purge, []),
-    ):
-        await change(gate, gate.trash.entries[entry_id], dry_run=False)
+    for to_trash, images in ((True, [f"volume-{uuid}.trash-{entry_id}"]), (False, [])):
+        await upkeep.delete(gate, gate.trash.entries[entry_id], to_trash=to_trash, dry_run=False)
         assert pool.images() == images

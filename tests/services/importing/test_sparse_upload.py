@@ -22,10 +22,6 @@ from tests.support.vm.archives import pack_tar
 
 DATA = random.Random(1).randbytes(MIB + 512)
 DISK = b"boot" + bytes(5 * MIB - 4) + DATA + bytes(2 * MIB - 512)
-WITHOUT_ENCODING = """
-from blixard.foreign_vms import sparse_upload
-sparse_upload.MAGIC = b"never sent"
-"""
 
 
 @pytest.fixture
@@ -74,9 +70,8 @@ async def test_zeros_of_an_archive_are_not_sent(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("prelude", ["", WITHOUT_ENCODING], ids=["current", "older"])
-def test_client_adapts_to_the_daemon(daemons: Daemons, config: Path, prelude: str) -> None:
-    daemon = daemons(prelude=prelude)
+def test_client_uploads_to_a_real_daemon(daemons: Daemons, config: Path) -> None:
+    daemon = daemons()
     daemon.start()
     with Client(daemon.endpoint) as client:
         assert client.import_vm(config).image_sha256 == hashlib.sha256(DISK).hexdigest()

@@ -95,4 +95,7 @@ def test_modules_files_and_pipelining(node: DaemonProcess, client: Client, tmp_p
     assert (tmp_path / "fetched").read_bytes() == data
     assert b"ansible-blixard" not in shell(client, "ls -a /tmp")
     records = [event for event in client.audit_events(vm=NAME) if event.caller == "pipelined"]
-    assert [record.method for record in records] == ["VmService/ExecInVm"]
+    assert sorted((record.method, record.code) for record in records) == [
+        ("VmService/ExecInVm", "attempted"),
+        ("VmService/ExecInVm", "ok"),
+    ]

@@ -15,7 +15,7 @@ import pytest
 from tests.support.programs.released_versions import extract_version
 from tests.support.waiting import wait_until
 from tests.system.compatibility.version import RELEASES
-from tests.system.lab.package.hosts import Hosts
+from tests.system.lab.package.hosts import Hosts, wheel_variables
 from tests.system.lab.test_tutorial import (
     READ_BOOT_ID,
     check_session_survives_reboots,
@@ -66,12 +66,22 @@ class Site:
         return run_in_session(self.session, READ_BOOT_ID), second
 
 
+def change_variables(reader: Reader, **changes: str | None) -> None:
+    """Change the variables of the reader's hosts. None removes a variable."""
+    file = reader.home / "group_vars/blixard.json"
+    variables = json.loads(file.read_text()) | changes
+    file.write_text(json.dumps({name: value for name, value in variables.items() if value}))
+
+
 @pytest.fixture(scope="module")
-def site() -> Iterator[Site]:
+def site(last_release: Path) -> Iterator[Site]:
     """A cluster of the last release, whose reader has changed to the current checkout."""
     with tutorial_reader("root") as reader:
         current = reader.checkout
         reader.checkout = extract_version(RELEASES[-1].commit, reader.home / "released", ".")
+        # The lab's own wheelhouse lacks the dependencies that the current version has dropped.
+        wheelhouse = wheel_variables(last_release)["blixard_wheelhouse"]
+        change_variables(reader, blixard_wheelhouse=str(wheelhouse))
         reader.run(INVENTORY)
         reader.run(BOOTSTRAP)
         with reader.start(LOGIN) as session:
@@ -88,10 +98,7 @@ def site() -> Iterator[Site]:
 
 def test_upgrade_reboots_no_guest(site: Site, release: Path, package: Path) -> None:
     assert f"/opt/blixard/{RELEASES[-1].version}" in site.hosts.services("node1")["blixardd"]
-    file = site.reader.home / "group_vars/blixard.json"
-    variables = json.loads(file.read_text()) | {"blixard_deb": str(package)}
-    del variables["blixard_wheelhouse"]
-    file.write_text(json.dumps(variables))
+    change_variables(site.reader, blixard_deb=str(package), blixard_wheelhouse=None)
     (wheel,) = release.glob("*.whl")
     upgrade = f"""
         pip install --upgrade '{wheel}[ssh]'
