@@ -8,7 +8,7 @@ import io
 import os
 import signal
 import tarfile
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -273,12 +273,13 @@ async def test_damage_fails_only_the_files_that_it_affects(
 
 def browsers() -> list[Path]:
     """The /proc directories of this process's browsers."""
-    children = (
-        Path("/proc", pid)
-        for task in Path("/proc/self/task").iterdir()
-        for pid in (task / "children").read_text().split()
-    )
-    return [child for child in children if b"backups.browser" in (child / "cmdline").read_bytes()]
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(FileNotFoundError, ProcessLookupError):  # The process has ended.
+            is_child = f"\nPPid:\t{os.getpid()}\n".encode() in (process / "status").read_bytes()
+            if is_child and b"backups.browser" in (process / "cmdline").read_bytes():
+                found.append(process)
+    return found
 
 
 @pytest.mark.long

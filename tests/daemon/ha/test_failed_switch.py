@@ -187,10 +187,20 @@ async def test_lossy_switch_causes_at_most_one_election_in_five_minutes(percent:
                 if event["event"].startswith(text)
             ]
 
+        def terms_with_a_leader() -> set[int]:
+            return {
+                event["term"]
+                for daemon in cluster.daemons.values()
+                for event in daemon.events
+                if event["event"] == "leader_changed" and event["leader"]
+            }
+
+        # A follower that misses heartbeats logs its leader again, in the term that it already had.
+        terms_before = terms_with_a_leader()
         cluster.lose_packets(FIRST, percent)
         await asyncio.sleep(OUTAGE_SECONDS)
 
-        elections = {event["term"] for event in events("leader_changed") if event["leader"]}
+        elections = terms_with_a_leader() - terms_before
         switches = events("switched to another address")
         print(f"{percent}% loss: {len(elections)} elections, {len(switches)} address changes")
         assert len(elections) <= 1

@@ -42,7 +42,8 @@ _COMPARED = {
     "volumes": attrgetter("uuid", "node", "size_mib", "location.pool", "state"),
     "deleted_vms": attrgetter("vm.name", "expires_at_ms"),
     "old_disks": attrgetter("node", "paths"),
-    "images": attrgetter("sha256", "placing", "metadata"),
+    # A prefetch is omitted, because its record ends whenever the transfer does.
+    "images": attrgetter("sha256", "placed.replicas", "placed.pins", "metadata"),
     "platforms": repr,
     "pools": attrgetter("id", "spec"),
     **dict.fromkeys(("networks", "security_groups", "device_classes", "policies", "quotas"), repr),

@@ -21,7 +21,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.state.descriptions.content import VOLATILE_VM_FIELDS
 from tests.support.clusters.in_process_hosts import Hosts
-from tests.support.waiting import until
+from tests.support.waiting import is_unavailable, until
 
 
 @pytest.fixture
@@ -132,6 +132,7 @@ async def test_a_write_that_hangs_in_a_pool_blocks_no_step(
         holds=lambda found: (
             found and (latest := found[0].description) and latest.vm.spec.description == "latest"
         ),
+        ignore=is_unavailable,  # The pool counts as hung until the released write has returned.
     )
 
 

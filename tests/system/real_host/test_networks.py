@@ -102,9 +102,7 @@ def test_the_network_limit_slows_the_traffic_from_a_guest(
     def set_limit(mbit: int) -> None:
         spec = VmSpec(name=vm, network_limit_mbit_per_second=mbit)
         client.update_vm(spec, update_mask=("network_limit_mbit_per_second",))
-        filters = (
-            "for tap in $(ls /sys/class/net | grep vnet); do tc filter show dev $tap ingress; done"
-        )
+        filters = f"tc filter show dev $(virsh domiflist {vm} | grep -o 'vnet[0-9]*') ingress"
         wait_until(
             lambda: ("police" in host.run(filters)) == bool(mbit), "the limit applies", SECONDS
         )

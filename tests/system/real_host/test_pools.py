@@ -62,6 +62,8 @@ def test_a_volume_moves_to_nfs_and_back(
         wait_until(
             lambda: client.volume("data").current_pool == pool, "the volume has moved", SECONDS
         )
+        # The move is committed while the guest is paused, and the VM's status omits that pause.
+        wait_until(lambda: host.run(f"virsh domstate {vm}") == "running", "it resumes", SECONDS)
         await_guest(client, vm)
 
     move("nfs")

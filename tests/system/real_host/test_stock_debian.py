@@ -6,6 +6,7 @@ import json
 import shlex
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from xml.etree import ElementTree
 
 import pytest
 
@@ -80,13 +81,20 @@ def test_a_backup_uses_the_configured_scratch_space(
     host: RealHost, client: Client, vm: str
 ) -> None:
     """The rate limit lets the guest overwrite the disk's end before the backup reads it."""
-    fill = "yes {} | dd of=/dev/vdc bs=1M seek={} count={} iflag=fullblock conv=fsync".format
     scratch_blocks = "find /proc/[0-9]*/fd -lname '/srv/scratch/*' | xargs -r stat -L -c %b"
     running = partial(client.operations, running=True, with_backups=True)
 
+    def write(arguments: str) -> None:
+        """Write through the guest's device, because its kernel deadlocks on so many interrupts."""
+        domain = ElementTree.fromstring(host.run(f"virsh dumpxml {vm}"))
+        (alias,) = domain.iterfind("devices/disk/target[@dev='vdc']/../alias")
+        device = f"/machine/peripheral/{alias.get('name')}/virtio-backend"
+        line = shlex.quote(f'qemu-io -d {device} "write {arguments}"')
+        assert "fail" not in host.run(f"virsh qemu-monitor-command {vm} --hmp {line}").lower()
+
     def overwrite() -> int:
         assert not job.done(), job.result()
-        in_guest(client, vm, fill("new", 63, 1))
+        write("-P 2 63M 1M")
         return max(map(int, host.run(scratch_blocks).split())) * 512
 
     host.run(SCRATCH_SETTINGS)
@@ -95,9 +103,8 @@ def test_a_backup_uses_the_configured_scratch_space(
         try:
             client.init_vm_backup_store("local")
             client.resize_volume("data", 64)
-            size = "cat /sys/block/vdc/size"
-            wait_until(lambda: in_guest(client, vm, size) == "131072", seconds=900)
-            in_guest(client, vm, fill("old", 0, 64))
+            wait_until(lambda: client.volume("data").seen_mib == 64, seconds=900)
+            write("-P 1 0 64M")
             job = thread.submit(client.backup_vm, vm)
             # The base image is copied first, without scratch space.
             wait_until(lambda: job.done() or host.run(scratch_blocks), seconds=900, poll_seconds=5)

@@ -142,7 +142,9 @@ async def test_shutdown_lets_calls_finish() -> None:
         held = start_task(api.status())
         await begun.wait()
         closing = start_task(api.server.close(60))
-        await until(lambda: api.status(STATUS), holds=lambda status: status is not Status.OK)
+        # Do not poll with calls: grpc can hold one that races with the stop for the grace period.
+        await api.channel.wait_for_state_change(grpc.ChannelConnectivity.READY)
+        assert await api.status(STATUS) is not Status.OK
         release.set()
         assert await held is Status.OK
         await closing
