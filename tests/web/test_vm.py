@@ -130,7 +130,8 @@ def test_return_to_an_old_disk_of_a_former_tenant_needs_the_choice(
     page = ui.open(f"/vms/{NAME}/recovery")
     choose(page, f"Actions for the old disk {disk.id}", "Return to this disk")
     dialog = change(page, "old-disk.return")
-    expect(dialog).to_contain_text("belongs to the VM's former tenant default")
+    # The dry run's refusal replaces the field's hint, so only the refusal is a stable state.
+    expect(dialog.locator(".field-error")).to_contain_text(f"{disk.id} belongs to default")
     expect(dialog.locator("[data-confirm]")).to_be_disabled()
     dialog.get_by_label("Give this data to tenant blue").check()
     confirm(dialog)
