@@ -10,7 +10,7 @@ import { lacksBackup } from "../vms/query.js";
 /** A quoted command. The capturing group makes `split` return the commands at the odd positions. */
 export const COMMAND = /(?<!\w)'([^']+)'(?!\w)/;
 const READ_ONLY =
-  /^(?:(?!update |set )[a-z-]+ )*(?:show|list|status|doctor|top|stores|recovery-points|console|support)(?: |$)| --dry-run$/;
+  /^(?:(?!update |set )[a-z-]+ )*(?:show|list|status|doctor|top|stores|copies|recovery-points|console|support)(?: |$)| --dry-run$/;
 /** Advice that applies only if a VM has a backup, up to the end of its sentence. The group is the VM's name. */
 const IF_BACKED_UP = /the VM has a backup, .*?'blixard vm backup restore\S* ([\w.-]+).*?(?:\. |$)/g;
 /** A placeholder such as NAME is in upper case, and therefore gets no button. */
