@@ -14,6 +14,8 @@ from typing import Any
 Json = dict[str, Any]
 
 _WORD = re.compile(r"[a-z][a-z0-9_]*")
+_PATTERN_LENGTH_MAX = 1000
+"""openapi-generator scans a pattern recursively, and overflows its stack on a very long one."""
 _SPECIAL = re.compile(r"[\\^$.*+?()\[\]{}|]")
 
 
@@ -28,6 +30,8 @@ def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
             narrowed[inner] = with_keywords(narrowed[inner], remaining.pop(inner))
     if narrowed.get("type") == "string":
         remaining = _string_keywords(remaining)
+        if len(remaining.get("pattern", "")) > _PATTERN_LENGTH_MAX:
+            del remaining["pattern"]
     elif narrowed.get("type") in {"integer", "number"} and "anyOf" in remaining:
         remaining = _number_keywords(remaining)
     elif "not" in remaining:  # excludes an enum value that is valid in other fields

@@ -150,7 +150,7 @@ def test_rules_name_fields_that_exist() -> None:
         ("VmSpecInput", {"name": "a" * 63}, {"name": "a" * 64}),
         ("GetTenantQuotaRequest", {"tenant": "*"}, {"tenant": "**"}),
         ("ListVmsRequest", {"tenant": "shared2"}, {"tenant": "shared"}),
-        ("ListAuditEventsRequest", {"method": "VmService/StopVm"}, {"method": "Stop"}),
+        ("ListAuditEventsRequest", {"result": "refused"}, {"result": "refuse"}),
         ("CopyFromVmRequest", {"name": "a", "path": "/a/.b"}, {"path": "/a/.."}),
         ("VmSpecInput", {"name": "a", "memory_mib": 0}, {"name": "a", "memory_mib": -1}),
         ("VmSpecInput", {"name": "a", "vcpus": 255}, {"name": "a", "vcpus": 256}),
@@ -193,6 +193,7 @@ def test_document_avoids_constructs_that_break_code_generators() -> None:
         if isinstance(entry.get("items"), dict):
             assert {"type", "$ref"} & entry["items"].keys(), entry
         assert all(member and "/" not in member for member in entry.get("enum", ())), entry
+        assert len(entry.get("pattern", "")) <= 1000, entry
     assert SCHEMAS["Image"]["properties"]["size_bytes"]["format"] == "int64"
 
 
