@@ -28,7 +28,13 @@ from blixard.state.access.quotas import tenant_usage
 from blixard.state.pools.disks import disks_in
 from blixard.state.replication import replaced_disks
 from blixard.state.vm.lost_disks import lost_disks
-from tests.support.clusters.operated import Host, OperatedCluster, read_text, write_texts
+from tests.support.clusters.operated import (
+    Host,
+    OperatedCluster,
+    daemons_logging_to,
+    read_text,
+    write_texts,
+)
 
 DAY_MS = 86_400_000
 
@@ -37,12 +43,13 @@ DAY_MS = 86_400_000
 async def cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[OperatedCluster]:
-    cluster = OperatedCluster(tmp_path, monkeypatch)
-    try:
-        await cluster.open()
-        yield cluster
-    finally:
-        await cluster.close()
+    with daemons_logging_to(tmp_path / "daemons.log"):
+        cluster = OperatedCluster(tmp_path, monkeypatch)
+        try:
+            await cluster.open()
+            yield cluster
+        finally:
+            await cluster.close()
 
 
 async def written_after_backup(

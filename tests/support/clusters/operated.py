@@ -8,14 +8,15 @@ import json
 import re
 import shlex
 import shutil
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, redirect_stderr, redirect_stdout
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, redirect_stderr, redirect_stdout
 from contextvars import ContextVar
 from pathlib import Path
 from subprocess import CompletedProcess
 from uuid import uuid4
 
 import pytest
+import structlog
 from msgspec.structs import replace
 
 from blixard.cli.main import main
@@ -42,6 +43,18 @@ WAIT_SECONDS = 120.0
 _POLL_SECONDS = 0.5
 _current_boot_id = ContextVar[str]("boot_id")
 """A daemon's tasks inherit the value, so hosts that start at the same time keep their own IDs."""
+
+
+@contextmanager
+def daemons_logging_to(path: Path) -> Iterator[None]:
+    """Divert the daemons' log, which on standard output would mix with the commands' output."""
+    previous = structlog.get_config()
+    with path.open("w") as log:
+        structlog.configure(logger_factory=structlog.PrintLoggerFactory(log))
+        try:
+            yield
+        finally:
+            structlog.configure(**previous)
 
 
 class Host:

@@ -8,10 +8,9 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
-import structlog
 
 from tests.conftest import Daemons
-from tests.support.clusters.operated import OperatedCluster
+from tests.support.clusters.operated import OperatedCluster, daemons_logging_to
 from tests.support.clusters.site import Site
 from tests.support.programs.daemon import scratch_directory
 from tests.support.simulation.cluster import SimulatedCluster
@@ -53,10 +52,7 @@ async def new_cluster(
     for interval in () if is_simulated else _SHORTENED_INTERVALS:
         monkeypatch.setattr(f"blixard.reconcile.{interval}", 1.0)
     async with AsyncExitStack() as stack:
-        # On standard output, the daemons' log would mix with the output of the commands.
-        log = stack.enter_context((tmp_path / "daemons.log").open("w"))
-        stack.callback(structlog.configure, **structlog.get_config())
-        structlog.configure(logger_factory=structlog.PrintLoggerFactory(log))
+        stack.enter_context(daemons_logging_to(tmp_path / "daemons.log"))
         root = stack.enter_context(scratch_directory())
         cluster = (SimulatedCluster if is_simulated else OperatedCluster)(root, monkeypatch)
         stack.push_async_callback(cluster.close)
