@@ -77,15 +77,18 @@ def test_the_settings_survive_a_migration_and_a_revert(env: LabEnvironment, tmp_
     settings = VmSpec(name="db", dedicated_cpus=True, cpu_limit=0.5)
     client.update_vm(settings, update_mask=["dedicated_cpus", "cpu_limit"])
     wait_until_alone("web1", "on node1")
-    client.create_snapshot("web1", "confined")
-    client.create_snapshot("db", "pinned")
+    snapshots = {"web1": "confined", "db": "pinned"}
+    for name, snapshot in snapshots.items():
+        client.create_snapshot(name, snapshot)
+        client.wait_snapshot(name, snapshot)
 
     env.migrate(client.vm("db"), "node2")
     wait_until_alone("web2", "on node2")
     wait_until(lambda: allowed_cpus(env, "web1", "") == everywhere, "web1 is free", TIMEOUT_SECONDS)
 
-    client.revert_vm("web1", "confined")
-    client.revert_vm("db", "pinned")
+    for name, snapshot in snapshots.items():
+        client.revert_vm(name, snapshot)
+        client.wait_snapshot(name, snapshot)
     wait_until_alone("web2", "after the revert")
     wait_until(lambda: allowed_cpus(env, "web1", "") == everywhere, "web1 is free", TIMEOUT_SECONDS)
 
