@@ -23,10 +23,8 @@ def env() -> Iterator[LabEnvironment]:
 @pytest.mark.sampled(3)
 @pytest.mark.parametrize("name", command.SCENARIOS)
 def test_drain_scenario_passes(env: LabEnvironment, name: str) -> None:
-    try:
-        assert command.SCENARIOS[name].run(env)
-    finally:
-        reset_cluster(env)
+    reset_cluster(env)
+    assert command.SCENARIOS[name].run(env)
 
 
 def test_table_shows_reported_problems_and_results_and_counts_failures() -> None:
