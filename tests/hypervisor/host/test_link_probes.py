@@ -92,9 +92,11 @@ def test_listener_does_not_see_the_check_of_its_port(link: Link) -> None:
 
 def test_loss_is_measured_with_tcp_and_not_with_echoes(link: Link) -> None:
     assert link.probe() == UP  # Neighbour discovery must not be lost.
-    link.drop("meta l4proto { icmp, ipv6-icmp } numgen inc mod 3 0")
+    # Only echoes are counted, because a router solicitation could be dropped in place of a probe.
+    protocol = "icmp" if "." in link.address else "icmpv6"
+    link.drop(f"{protocol} type {{ echo-request, echo-reply }} numgen inc mod 3 0")
     assert link.probe() == UP
-    link.drop("iifname port1 meta l4proto { icmp, ipv6-icmp } numgen inc mod 3 0")
+    link.drop(f"{protocol} type echo-request numgen inc mod 3 0")
     run(link.switch, "nft add rule bridge t f tcp flags == syn numgen inc mod 4 0 drop")
     assert link.probe().loss_percent == 25
 
