@@ -15,6 +15,8 @@ from tests.system.lab.moves.host import Host
 
 SOURCE, TARGET = "node1", "node2"
 MONITOR_LOG = "/var/log/libvirt/monitor.log"
+LIMIT_MIB_PER_SECOND = 50
+"""One connection reaches this rate, even if it compresses."""
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -42,7 +44,7 @@ def test_rate_limited_migration_uses_multifd() -> None:
         with GuestMonitor(cluster, [spec.name]) as monitor:
             host = cluster.hosts[SOURCE]
             log_monitor(host)
-            started = client.migrate_vm(spec.name, TARGET, mib_per_second=100)
+            started = client.migrate_vm(spec.name, TARGET, mib_per_second=LIMIT_MIB_PER_SECOND)
             ended = client.wait_operation(started.id, timeout_seconds=TIMEOUT_S)
             assert ended.state is OperationState.COMPLETED, ended.message
             assert (ended.data_path.path, multifd_channels(host)) == (DataPath.NATIVE, 1), ended
