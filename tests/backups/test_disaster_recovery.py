@@ -111,6 +111,25 @@ def test_only_lost_disks_are_replaced(site: Site, tmp_path: Path) -> None:
     assert not json.loads(run_cli(new, f"{RESTORE_VMS} --add newer --output json"))["changed"]
 
 
+@blocking
+def test_stopped_vms_are_defined_when_their_lost_image_is_back(site: Site, tmp_path: Path) -> None:
+    old = site.host("n1")
+    prepare(old, tmp_path, "shared")
+    for name in ("first", "second"):
+        run_cli(old, f"vm create {name} --image tiny --pool shared --no-start")
+    run_cli(old, "vm backup create --all")
+    site.save(old)
+    old.kill()
+    for copy in (tmp_path / "shared").rglob("images"):
+        shutil.rmtree(copy)
+
+    new = site.restored_host("n1")
+    assert "restored image tiny" in run_cli(new, RESTORE_VMS)
+    with Client(new.endpoint) as client:
+        assert [vm.status.state for vm in client.list_vms()] == [VmState.STOPPED] * 2
+    assert not json.loads(run_cli(new, f"{RESTORE_VMS} --output json"))["changed"]
+
+
 @pytest.mark.long
 @blocking
 def test_vm_of_a_lost_pool_is_restored_only_on_request(site: Site, tmp_path: Path) -> None:

@@ -279,6 +279,10 @@ class SiteRecovery:
             await self._client.restore_vm_firmware(name, backup=point.id, store=point.store)
             self._record(name, f"restored the firmware state from {describe_point(point)}")
             await self._wait(name, WaitCondition.DEFINED)
+        if vm_steps.needs_new_stop_request(await self._client.vm(name)):
+            await self._client.stop_vm(name)
+            await self._wait(name, WaitCondition.STOPPED)
+            self._record(name, "defined after an earlier failure")
 
     async def _eject(self, name: str, drive: str) -> None:
         """Empty a drive as soon as the VM's restore or failover admits the change.

@@ -14,7 +14,7 @@ from blixard.model.image import Image
 from blixard.model.pool import Pool
 from blixard.model.recovery_point import PointKind, RecoveryPoint
 from blixard.model.requests import ListRecoveryPointsReply
-from blixard.model.vm import Vm, VmSpec, VmState
+from blixard.model.vm import Power, Vm, VmSpec, VmState
 from blixard.model.volume import Volume
 
 
@@ -43,6 +43,14 @@ class DiskSteps(NamedTuple):
 def is_on(vm: Vm) -> bool:
     """Return whether the VM needs no start."""
     return vm.status.state in {VmState.RUNNING, VmState.PAUSED, VmState.MIGRATING}
+
+
+def needs_new_stop_request(vm: Vm) -> bool:
+    """Return whether the node has given up on a VM that is meant to be off.
+
+    A node gives up if, for example, the base image is lost. It tries again only at a new request.
+    """
+    return vm.status.state is VmState.FAILED and vm.power is Power.STOPPED
 
 
 def needs_failover(site: Site, vm: Vm) -> bool:

@@ -582,6 +582,7 @@ def _power_change(
             if escalates
             or is_unknown
             or _is_unexpectedly_off(record)
+            or _has_failed_while_off(record)
             or current_power is not Power.STOPPED
             else None
         )
@@ -599,6 +600,14 @@ def _is_unexpectedly_off(record: VmRecord) -> bool:
     A stop request for such a VM still needs a command, to change the desired state.
     """
     return record.state is VmState.STOPPED and record.power is not Power.STOPPED
+
+
+def _has_failed_while_off(record: VmRecord) -> bool:
+    """Return whether the node has given up on a VM whose desired state is off.
+
+    A stop request makes the node try again. Otherwise, only a start could end the failure.
+    """
+    return record.settled and record.state is VmState.FAILED and record.power is Power.STOPPED
 
 
 def revert_pending_error(record: VmRecord, snapshot: str) -> BlixardError:
