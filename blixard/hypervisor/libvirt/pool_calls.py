@@ -58,11 +58,18 @@ class PoolCalls:
     async def finish_disk_move(self, uuid: str, directory: str) -> None:
         files = VmFiles(Path(check_path("directory", directory)))
         if await asyncio.to_thread(files.move_note.exists):
-            finish = partial(block_copy.finish, files=files)
             with file_errors("resuming the guest after a disk move"):
-                await self.client.call_serialized(
-                    self.client.guest_pool, f"resume domain {uuid}", uuid, finish
-                )
+                await self.client.serial.run(check_uuid(uuid), self._finish_disk_move(uuid, files))
+
+    async def _finish_disk_move(self, uuid: str, files: VmFiles) -> None:
+        async def call(step: Callable[..., None]) -> None:
+            work = partial(step, uuid=uuid, owner=self.client.owner, files=files)
+            await self.client.guest_pool.call(f"resume domain {uuid}", work)
+
+        await call(block_copy.end_pause)
+        # A backup or a replication can begin after the pivot, and QEMU then refuses a block copy.
+        await self.exports.end_readers(uuid, _REASON)
+        await call(block_copy.finish)
 
     async def _move_disk(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
         state, is_to_file = await self._call(move, block_copy.inspect), not is_rbd(move.target)

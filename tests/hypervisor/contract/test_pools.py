@@ -183,6 +183,23 @@ async def test_running_guest_keeps_every_write_across_moves(host: Host, guest: G
     mirror.check(host, guest.domain)
 
 
+async def test_move_ends_although_a_read_session_has_begun_after_the_pivot(
+    host: Host, guest: Guest
+) -> None:
+    uuid, mirror = guest.domain.uuid, CheckpointMirror(guest.domain)
+    await host.backend.start(uuid)
+    move = guest.move(VOLUME, "local")
+    assert await host.backend.move_disk(move, proceed)
+    async with host.backend.checkpoint(uuid, chain="replica", quiesce=False):
+        await guest.commit(move)
+    assert await guest.state() is DomainState.RUNNING
+    await guest.write()
+    await mirror.sync(host.backend)
+    await host.backend.destroy(uuid)
+    guest.check_disks()
+    mirror.check(host, guest.domain)
+
+
 @pytest.mark.parametrize("host", ["fake"], indirect=True)
 async def test_fake_guest_keeps_a_write_between_the_copy_and_the_pause(
     host: Host, guest: Guest, monkeypatch: pytest.MonkeyPatch

@@ -121,15 +121,20 @@ def pivot(
     domain.blockJobAbort(target(_disk(root, move)), libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)
 
 
-def finish(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
+def end_pause(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
     """Resume a guest that `pivot` has paused."""
     domain = find_managed(connect, uuid, owner)
+    if domain is not None and domain.isActive() and files.move_note.read_bytes() == _RESUME:
+        lifecycle.resume(connect, uuid=uuid, owner=owner)
+        # The note file records that the guest must be resumed. Empty it, so that a repeated
+        # call does not undo a later, unrelated pause.
+        write_private(files.move_note, b"")
+
+
+def finish(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
+    """Complete a move after `end_pause`. The domain must have no read session."""
+    domain = find_managed(connect, uuid, owner)
     if domain is not None and domain.isActive():
-        if files.move_note.read_bytes() == _RESUME:
-            lifecycle.resume(connect, uuid=uuid, owner=owner)
-            # The note file records that the guest must be resumed. Empty it, so that a repeated
-            # call does not undo a later, unrelated pause.
-            write_private(files.move_note, b"")
         refresh_security_profile(domain, files)
     files.move_note.unlink()
 
