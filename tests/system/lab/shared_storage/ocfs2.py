@@ -5,7 +5,9 @@ from __future__ import annotations
 import shlex
 import time
 from collections import defaultdict
+from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Any
 
 from blixard.client.blocking import Client
 from tests.support.clusters.lab import Lab
@@ -99,6 +101,10 @@ class ClusterOverSsh(HaCluster):
     def client(self) -> Client:
         """The client of the first node."""
         return self._cluster.client
+
+    def start_guests(self, nodes: Iterable[str], *, ha: bool = True, **fields: Any) -> list[Guest]:
+        """Start guests without the loopback filter, which the hosts' kernel cannot provide."""
+        return super().start_guests(nodes, ha=ha, allow_host_loopback=True, **fields)
 
     def lines(self, guest: Guest) -> list[Entry]:
         """Return the lines on the guest's current node, and those that earlier calls have read."""
