@@ -125,7 +125,9 @@ def test_disks_move_and_migrate_while_the_guest_runs(cluster: HaCluster) -> None
 
     cluster.client.init_vm_backup_store(STORE, node=second)
     cluster.client.backup_vm(guest.name)
-    cluster.client.clone_vm(guest.name, VmSpec(name="copy"))
+    # A clone does not inherit this setting, which hosts without the loopback filter need.
+    is_allowed = cluster.client.vm(guest.name).spec.allow_host_loopback
+    cluster.client.clone_vm(guest.name, VmSpec(name="copy", allow_host_loopback=is_allowed))
     cluster.client.wait_vm("copy", [WaitCondition.DEFINED], timeout_seconds=60)
     assert len(disks(cluster, first, "/mnt/shared")) == 6
     power_cycle(cluster, guest)
