@@ -250,7 +250,8 @@ def test_space_is_released_when_the_disk_fills_during_a_fetch(lab: Lab, small_di
     (lab.path / "b").symlink_to(small_disk)
 
     def fill(transfer: Transfer) -> None:
-        if transfer.wire_bytes and not (small_disk / "guest").exists():
+        # The fetch must hold more than the megabyte that it is expected to release.
+        if free_bytes(small_disk) < 37 << 20 and not (small_disk / "guest").exists():
             with suppress(OSError), (small_disk / "guest").open("wb", buffering=0) as file:
                 while file.write(bytes(1 << 20)):
                     pass
