@@ -63,7 +63,7 @@ def await_share(host: RealHost, name: str) -> None:
     wait_until(
         lambda: host.run(f"cat {scope}/cpu.weight {scope}/libvirt/cpu.max").split(),
         holds=lambda found: found == ["200", "50000", "100000"],
-        seconds=120,
+        seconds=SECONDS,
         poll_seconds=2,
     )
 
