@@ -93,3 +93,15 @@ def test_a_dialog_starts_with_the_options_of_its_command(ui: Ui, cluster: WebClu
         words = r"[\s\\=]+".join(command.split())
         expect(page.locator("[data-equivalent=cli]")).to_contain_text(re.compile(words))
         page.get_by_role("button", name="Cancel").click()
+
+
+@pytest.mark.parametrize(("power", "remedy"), [("running", "start"), ("stopped", "stop")])
+def test_the_page_of_a_failed_vm_repeats_the_last_request(ui: Ui, power: str, remedy: str) -> None:
+    script = """async (power) => {
+        const { call } = await import("./api/client.js");
+        const { diagnose } = await import("./screens/vm/diagnosis.js");
+        const { vm } = await call("VmService/GetVmStatus", { name: "sandbox" });
+        const failed = { ...vm, power, status: { ...vm.status, state: "failed" } };
+        return diagnose(failed, undefined, false, [])[0].remedies;
+    }"""
+    assert ui.open().evaluate(script, power) == [remedy, "failover", "console"]

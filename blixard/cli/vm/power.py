@@ -97,7 +97,8 @@ async def stop(
 ) -> None:
     """Shut down VMs gracefully.
 
-    A guest that does not shut down is powered off only with --force or --grace.
+    A guest that does not shut down is powered off only with --force or --grace. If a stopped VM
+    has failed, a stop makes its node try again.
 
     Examples:
         blixard vm stop web1 web2

@@ -12,6 +12,7 @@ from blixard.model.advice import Confirmation, advise
 from blixard.model.errors import BlixardError, Reason
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler import faults
 from blixard.scheduler.backup.restore_advice import damaged_disks_advice, lost_host_advice
@@ -125,7 +126,7 @@ def last_resort(facts: Facts, vm: VmRecord) -> str:
 
 
 def for_down_guest(facts: Facts, vm: VmRecord) -> str:
-    """Return how to get a guest running that is down on a reachable node."""
+    """Return how to repair a VM that has failed, or cannot run, on a reachable node."""
     state, start = facts.state, f"'blixard vm start {vm.name}'"
     if known_damage(vm):
         return for_damaged_disk(facts, vm)
@@ -135,6 +136,8 @@ def for_down_guest(facts: Facts, vm: VmRecord) -> str:
         return facts.privileged(advice)
     if faults.vm_fault(state, vm) or faults.has_disk_error(state, vm):
         return facts.privileged(fault_remedy(state, vm))
+    if vm.power is Power.STOPPED:  # A stop also makes the node try again, and starts no guest.
+        return f"remove the cause, then run 'blixard vm stop {vm.name}'"
     if vm.node in state.cordons:
         return facts.privileged(f"run 'blixard node uncordon {vm.node}', then {start}")
     if state.placement_rules.enforced and capacity_blocker(state, vm.node, vm, on=True):

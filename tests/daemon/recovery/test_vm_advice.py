@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
+from blixard.model.vm import VmState
 from blixard.replication import promotion
 from blixard.state.ha.requirements import fencing_blocker
 from blixard.state.pools.orphans import is_misplaced
@@ -49,6 +50,19 @@ async def test_stopped_guest_runs_again(cluster: OperatedCluster) -> None:
     await cluster.run("vm update web --graphics vnc")
     await cluster.follow("vm_restart_required", "vm/web")
     await cluster.assert_runs_with("web", data)
+
+
+async def test_failed_vm_that_is_meant_to_be_off_stays_off(cluster: OperatedCluster) -> None:
+    faults = cluster["node1"].backend.faults
+    refusal = BlixardError(Code.FAILED_PRECONDITION, "the definition is refused")
+    faults.failure = lambda call, _: refusal if call == "define" else None
+    await cluster.run("vm create web --node node1 --memory 64MiB --image tiny --no-start --no-wait")
+    await cluster.problem("vm_down", "vm/web")
+    faults.failure = lambda *_: None
+    await cluster.run("node cordon node1")
+    await cluster.follow("vm_down", "vm/web")
+    assert cluster.vm("web").state is VmState.STOPPED
+    assert "node1" in cluster.state.cordons
 
 
 @pytest.mark.parametrize("damaged", [(ROOT,), (VOLUME,), (ROOT, VOLUME)], ids=str)

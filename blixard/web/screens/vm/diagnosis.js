@@ -8,8 +8,8 @@ import { lacksBackup } from "../vms/query.js";
  * @property {Tone} tone
  * @property {string} title
  * @property {string} text
- * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit" | "restore" | "recreate"
- *   | "restoreFirmware" | "recreateFirmware" | "keepDisks")[]} [remedies] Names of actions.
+ * @property {("start" | "stop" | "resume" | "restart" | "failover" | "migrate" | "console" | "edit" | "restore"
+ *   | "recreate" | "restoreFirmware" | "recreateFirmware" | "keepDisks")[]} [remedies] Names of actions.
  */
 
 /**
@@ -105,8 +105,11 @@ function explainState(vm, host, onSharedPool, request) {
       return { tone: "info", title: "The VM is being deleted", text, remedies: ["failover"] };
     case "stopped":
       return stopped(vm, host, request);
-    case "failed":
-      return { tone: "danger", title: "The VM has failed", text, remedies: ["start", "failover", "console"] };
+    case "failed": {
+      // A stop also makes the host try again, and starts no guest.
+      const retry = vm.power === "stopped" ? "stop" : "start";
+      return { tone: "danger", title: "The VM has failed", text, remedies: [retry, "failover", "console"] };
+    }
     case "paused":
       return vm.power === "paused"
         ? {
