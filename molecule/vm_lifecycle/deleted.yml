@@ -16,8 +16,12 @@
       register: left
       changed_when: false
 
-    - name: Check that only the volume is left
+    - name: Check that only the volume and its capture marker are left
       ansible.builtin.assert:
         that: >-
-          left.stdout_lines | map('dirname') == (['/var/lib/blixard/volumes'] if inventory_hostname == 'node2' else [])
+          left.stdout_lines | map('regex_replace', '[0-9a-f-]{36}', 'UUID') | sort
+          == ([volume, volume ~ '.age'] if inventory_hostname == 'node2' else [])
+        fail_msg: "{{ left.stdout_lines }}"
         quiet: true
+      vars:
+        volume: /var/lib/blixard/volumes/UUID.qcow2
